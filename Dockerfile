@@ -1,5 +1,5 @@
 # The operator's image, for the architecture that it is built on: docker build -t rivven-operator .
-FROM rust:1.95.0-slim-bookworm AS build
+FROM rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082 AS build
 WORKDIR /source
 COPY . .
 # What was compiled is kept between builds. The crates of this repository are compiled each time: cargo recognizes changes by time,

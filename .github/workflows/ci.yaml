@@ -13,8 +13,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-go@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
           go-version-file: tests/cluster/modules/kubernetes/go.mod
           cache: false
@@ -36,9 +38,11 @@ jobs:
       # The image holds nothing that a program could be linked to.
       RUSTFLAGS: -C target-feature=+crt-static
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
       - run: cargo build --release --locked --target "$TARGET" --package rivven-operator --package rivven-backup --package kubectl-rivven
-      - uses: actions/upload-artifact@v7
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.target }}
           path: |
@@ -47,30 +51,49 @@ jobs:
             target/${{ matrix.target }}/release/kubectl-rivven
           if-no-files-found: error
 
-  publish:
+  # It runs the build scripts of many crates, so it has no right to write.
+  package:
     needs: [test, programs]
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
+        with:
+          go-version-file: tests/cluster/modules/kubernetes/go.mod
+          cache: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          path: programs
+      # The tests go on where the database of advisories cannot be fetched. A release does not.
+      - run: cargo install --locked cargo-deny --version 0.20.2 && cargo deny check advisories
+      - run: cargo xtask release --programs programs --out release
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: release
+          path: release
+          if-no-files-found: error
+
+  # It runs no code of this repository or its dependencies.
+  publish:
+    needs: package
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release and its files
       packages: write # image and charts
       id-token: write # the identity that signs
     env:
-      GH_TOKEN: ${{ github.token }}
       REGISTRY: ghcr.io/${{ github.repository_owner }}
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-go@v6
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          go-version-file: tests/cluster/modules/kubernetes/go.mod
-          cache: false
-      - uses: actions/download-artifact@v8
-        with:
-          path: programs
-      # The tests go on where the database of advisories cannot be fetched. A release does not.
-      - run: cargo install --locked cargo-deny --version 0.20.2 && cargo deny check advisories
-      - run: cargo xtask release --programs programs --out release
-      - uses: sigstore/cosign-installer@v4.1.2
+          name: release
+          path: release
+      - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - name: Publish the image
+        env:
+          GH_TOKEN: ${{ github.token }}
         run: |
           version=${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
@@ -81,7 +104,13 @@ jobs:
           podman manifest push --all --digestfile digest operator "docker://$REGISTRY/rivven-operator:$version"
           cosign sign --yes "$REGISTRY/rivven-operator@$(cat digest)"
       - name: Publish charts and files
+        env:
+          GH_TOKEN: ${{ github.token }}
         run: |
-          for chart in release/*.tgz; do helm push "$chart" "oci://$REGISTRY/charts"; done
+          for chart in release/*.tgz; do
+            helm push "$chart" "oci://$REGISTRY/charts" >pushed 2>&1 || { cat pushed; exit 1; }
+            name=$(basename "$chart" "-${GITHUB_REF_NAME#v}.tgz")
+            cosign sign --yes "$REGISTRY/charts/$name@$(sed -n 's/^Digest: //p' pushed)"
+          done
           cosign sign-blob --yes --bundle release/SHA256SUMS.sigstore.json release/SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" release/* --verify-tag --generate-notes
+          gh release create "$GITHUB_REF_NAME" release/* --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes

@@ -23,3 +23,4 @@ mod process_leader;
 mod process_servers;
 mod render;
 mod revision;
+mod workflows;

@@ -1,0 +1,17 @@
+# Advisories are also published while nobody pushes.
+name: Advisories
+on:
+  schedule:
+    - cron: "17 5 * * 1"
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - run: cargo install --locked cargo-deny --version 0.20.2 && cargo deny check advisories

@@ -1,0 +1,42 @@
+//! The GitHub workflows: code of others never runs with the rights to publish.
+
+use serde_json::Value;
+
+const CI: &str = include_str!("../../.github/workflows/ci.yaml");
+const ADVISORIES: &str = include_str!("../../.github/workflows/advisories.yaml");
+
+#[test]
+fn the_job_that_may_publish_builds_nothing_and_signs_the_charts() {
+    let workflow: Value = serde_saphyr::from_str(CI).unwrap();
+    for (name, job) in workflow["jobs"].as_object().unwrap() {
+        assert_eq!(job["permissions"].is_object(), name == "publish", "{name}");
+        assert!(job["env"]["GH_TOKEN"].is_null(), "{name}");
+    }
+    let steps = workflow["jobs"]["publish"]["steps"].to_string();
+    assert!(!steps.contains("cargo") && !steps.contains("checkout"));
+    assert!(CI.contains(r#"cosign sign --yes "$REGISTRY/charts/$name@"#));
+}
+
+#[test]
+fn actions_and_the_base_image_are_pinned_by_hash() {
+    let lines = CI.lines().chain(ADVISORIES.lines());
+    for action in lines.filter(|line| line.contains("uses:")) {
+        let version = action.split_once('@').unwrap().1;
+        assert_eq!(
+            version.chars().take_while(char::is_ascii_hexdigit).count(),
+            40,
+            "{action}"
+        );
+    }
+    for image in include_str!("../../Dockerfile")
+        .lines()
+        .filter_map(|line| line.strip_prefix("FROM "))
+    {
+        assert!(image == "scratch" || image.contains("@sha256:"), "{image}");
+    }
+}
+
+#[test]
+fn advisories_are_checked_on_a_schedule() {
+    assert!(ADVISORIES.contains("- cron:") && ADVISORIES.contains("cargo deny check advisories"));
+}

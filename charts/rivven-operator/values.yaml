@@ -68,6 +68,9 @@ admissionPolicy:
   # A ValidatingAdmissionPolicy that holds the operator to its own objects. auto: if Kubernetes is 1.30 or newer, the
   # ServiceAccount is the chart's, and watchNamespaces is empty. Otherwise true or false.
   enabled: auto
+  # Also refuse workloads in kube-system and in the operator's namespace, and backups and restores with annotations that
+  # allowed.annotations does not list.
+  strict: false
 
 volumeFigures:
   # Ask the kubelets how full the brokers' volumes are. Adds a ServiceAccount that may read their statistics, and nothing else.

@@ -62,7 +62,39 @@ spec:
       expression: "[oldObject, object].filter(o, o != null)"
     - name: kind
       expression: request.resource.resource
+    - name: templates
+      expression: >-
+        request.operation == 'DELETE' || !(variables.kind in ['cronjobs', 'deployments', 'jobs', 'statefulsets']) ? [] :
+        variables.objects.map(o, variables.kind == 'cronjobs' ? o.spec.jobTemplate.spec.template : o.spec.template)
+    - name: unprivileged
+      expression: >-
+        variables.templates.map(t,
+          !t.spec.?automountServiceAccountToken.orValue(true) &&
+          !t.spec.?hostNetwork.orValue(false) && !t.spec.?hostPID.orValue(false) && !t.spec.?hostIPC.orValue(false) &&
+          t.spec.?volumes.orValue([]).all(v, !has(v.hostPath) &&
+            v.?projected.?sources.orValue([]).all(s, !has(s.serviceAccountToken))) &&
+          [t.spec.containers, t.spec.?initContainers.orValue([])].all(list, list.all(c,
+            !c.?securityContext.?privileged.orValue(false) && !c.?securityContext.?capabilities.?add.hasValue())))
   validations:
+    # Whoever writes an object can make up its owner, so no workload may lead to another account's token or to the node.
+    # What somebody else has added to a template may stay.
+    - expression: >-
+        variables.unprivileged.all(is, is) || request.operation == 'UPDATE' &&
+        (variables.unprivileged[1] || variables.templates[0] == variables.templates[1])
+      message: the operator may write only pods without a ServiceAccount token, privileges or access to the node
+    # Kubernetes fills a Secret of the type kubernetes.io/service-account-token with a token.
+    - expression: variables.kind != 'secrets' || variables.objects.all(o, o.type == 'Opaque')
+      message: the operator may write only Secrets of the type Opaque
+    {{- if dig "strict" false (.Values.admissionPolicy | default dict) }}
+    - expression: size(variables.templates) == 0 || !(request.namespace in ['kube-system', '{{ .Release.Namespace }}'])
+      message: the operator may not write workloads in kube-system or in its own namespace (admissionPolicy.strict)
+    - expression: >-
+        size(variables.templates) == 0 || request.resource.group != 'batch' ||
+        variables.templates[size(variables.templates) - 1].?metadata.?annotations.orValue({}).all(key,
+          {{ append (dig "annotations" (list "*") (.Values.allowed | default dict)) "rivven.io/*" | toJson }}.exists(allowed,
+            allowed.endsWith('*') ? key.startsWith(allowed.substring(0, size(allowed) - 1)) : key == allowed))
+      message: the pods of Jobs may have only the annotations in allowed.annotations (admissionPolicy.strict)
+    {{- end }}
     - expression: >-
         request.resource.group != 'rivven.io' ||
         request.operation == 'UPDATE' && object.metadata.generation == oldObject.metadata.generation

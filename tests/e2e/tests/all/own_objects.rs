@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use http::{HeaderName, HeaderValue};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
@@ -117,4 +118,80 @@ async fn the_operators_account_writes_the_operators_objects_and_no_others() -> R
 fn ensure_allowed(refused: &str) -> Result<()> {
     ensure!(refused.is_empty(), "its own: {refused}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_made_up_owner_gives_no_token_and_no_node() -> Result<()> {
+    let values = [
+        "admissionPolicy.strict=true",
+        "allowed.annotations={team/*}",
+    ];
+    let place = Place::with_operator("owner", &values).await?;
+    let client = as_operator(&place).await?;
+    let dry = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": "x", "uid": "made-up", "controller": true });
+    let metadata = json!({ "name": "rivven-x", "ownerReferences": [owner], "annotations": { "kubernetes.io/service-account.name": "default" } });
+    let jobs = Api::<Job>::namespaced(client.clone(), &place.namespace);
+    let answer = async |part: &str, field: &str, value: Value| {
+        let mut template = json!({ "spec": { "restartPolicy": "Never", "automountServiceAccountToken": false, "containers": [{ "name": "c", "image": "i" }] } });
+        template[part][field] = value;
+        refusal(
+            jobs.create(
+                &dry,
+                &made(json!({ "metadata": metadata, "spec": { "template": template } }))?,
+            )
+            .await,
+        )
+    };
+    wait::until("the policy in force", || async {
+        let refused = answer("metadata", "annotations", json!({ "cloud/role": "a" })).await?;
+        Ok(refused.contains("allowed.annotations").then_some(()))
+    })
+    .await?;
+    ensure_allowed(&answer("metadata", "annotations", json!({ "team/name": "a" })).await?)?;
+    for (field, value) in [
+        ("automountServiceAccountToken", Value::Null),
+        ("hostNetwork", json!(true)),
+        ("hostPID", json!(true)),
+        (
+            "volumes",
+            json!([{ "name": "v", "hostPath": { "path": "/" } }]),
+        ),
+        (
+            "volumes",
+            json!([{ "name": "v", "projected": { "sources": [{ "serviceAccountToken": { "path": "t" } }] } }]),
+        ),
+        (
+            "initContainers",
+            json!([{ "name": "i", "image": "i", "securityContext": { "capabilities": { "add": ["SYS_ADMIN"] } } }]),
+        ),
+    ] {
+        let refused = answer("spec", field, value).await?;
+        ensure!(refused.contains("only pods without"), "{field}: {refused}");
+    }
+    let token =
+        made(json!({ "metadata": metadata, "type": "kubernetes.io/service-account-token" }))?;
+    let refused = refusal(
+        Api::<Secret>::namespaced(client, &place.namespace)
+            .create(&dry, &token)
+            .await,
+    )?;
+    ensure!(refused.contains("type Opaque"), "{refused}");
+
+    let notes = operator::helm(&[
+        "get",
+        "notes",
+        operator::RELEASE,
+        "--namespace",
+        &place.operator()?.namespace,
+    ])
+    .await?;
+    ensure!(
+        notes.contains("Every pod can read the operator's metrics"),
+        "{notes}"
+    );
+    place.done().await
 }

@@ -19,13 +19,16 @@ use rivven_operator::process::lease::KubeLease;
 use rivven_operator::process::metrics::{CallOutcome, Metrics};
 use rivven_operator::process::shutdown::{self, DRAIN, GRACE, Stop};
 use rivven_operator::process::untouched::untouched;
-use rivven_operator::process::{client, logging, probe, server};
+use rivven_operator::process::{client, logging, panics, probe, server};
 use tracing::{error, info};
 
 /// The caches of thousands of objects come and go in small pieces. With the C library's allocator
 /// half as much again stays resident.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[cfg(panic = "abort")]
+compile_error!("panics must unwind, or one object could stop the operator for all others");
 
 /// Where a pod reads its namespace.
 const NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
@@ -78,6 +81,7 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
 
 async fn run(args: RunArgs) -> Result<(), Failure> {
     logging::init(args.log_format)?;
+    panics::exit_unless_caught();
     let stop = Stop::on_signals()?;
     shutdown::enforce(&stop, GRACE);
     let health = Health::new();
@@ -210,6 +214,7 @@ async fn operate(
                 .backing_up_by(image.as_deref())
                 .living_in(home.as_deref().map(str::trim));
             Context::new(observer, executor, metrics, resync)
+                .injecting_panics(std::env::var_os("RIVVEN_TEST_PANICS").is_some())
         }
     };
     let work = controllers::run(client, scopes, health, stop, context);

@@ -133,10 +133,16 @@ pub const SOURCE: &str = "rivven.io/source";
 /// Key of a worker's Secret that is no variable: what the hash of the variables is salted with.
 pub const SALT_KEY: &str = "salt";
 
+/// Annotation of a Service: its `loadBalancerSourceRanges` come from the spec. Ranges that somebody
+/// else set are never removed.
+pub(crate) const SOURCE_RANGES: &str = "rivven.io/source-ranges";
+
 /// Label: the backup an object belongs to.
 pub const BACKUP: &str = "rivven.io/backup";
 /// Annotation of a backup: what became of the last one that succeeded, as JSON.
 pub const LAST_BACKUP: &str = "rivven.io/last-backup";
+/// Annotation of a backup: the protected restore points that may expire, separated by commas.
+pub(crate) const CONFIRM_LOSS: &str = "rivven.io/confirm-loss";
 /// Label: the restore an object belongs to.
 pub const RESTORE: &str = "rivven.io/restore";
 /// Annotation of a restore: what was done, as JSON.
@@ -165,6 +171,10 @@ pub fn pod(cluster: &str, ordinal: u32) -> String {
     format!("rivven-{cluster}-{ordinal}")
 }
 
+/// A bound for numbers of brokers that are read back from names, annotations and statuses: the
+/// operator loops over them. It is above the 99 of a spec, because people can scale a StatefulSet.
+pub(crate) const MOST_ORDINALS: u32 = 1000;
+
 /// The ordinal of a broker, by its pod's name.
 pub fn ordinal(cluster: &str, pod: &str) -> Option<u32> {
     pod.strip_prefix("rivven-")?
@@ -172,6 +182,7 @@ pub fn ordinal(cluster: &str, pod: &str) -> Option<u32> {
         .strip_prefix('-')?
         .parse()
         .ok()
+        .filter(|ordinal| *ordinal < MOST_ORDINALS)
 }
 
 /// Volume claim of a broker.

@@ -3,6 +3,7 @@
 //! ```text
 //! data/TOPIC/PARTITION/EPOCH/FROM-NEXT-RECORDS-SHA256-TIMESTAMP.avro
 //! points/TIME.json
+//! losses/TIME.lost, losses/TIME.confirmed
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
@@ -30,6 +31,9 @@ pub(crate) const DATA: &str = "data";
 const POINTS: &str = "points";
 /// So many files are fetched at a time, of at most some ten megabytes each.
 const AHEAD: usize = 2;
+/// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
+/// point of this size would name some 4 TiB of them.
+const LARGEST_FILE: u64 = 64 << 20;
 
 /// Clouds by their URL: the variables of which one must be set, and what is said if none is.
 /// Without any, credentials would be asked for at an address that only machines of the cloud have.
@@ -165,13 +169,7 @@ impl Archive {
         let mut list = self.list(DATA);
         while let Some((path, meta)) = list.try_next().await? {
             // What else lies there is none of ours.
-            let parts: Vec<&str> = path.split('/').collect();
-            let [topic, partition, epoch, name] = parts[..] else {
-                continue;
-            };
-            let (Ok(partition), Ok(epoch), Ok(file)) =
-                (partition.parse(), epoch.parse(), name.parse())
-            else {
+            let Some(((topic, partition), epoch, file)) = parse_path(&path) else {
                 continue;
             };
             let epochs = files.entry((topic.to_owned(), partition)).or_default();
@@ -215,8 +213,11 @@ impl Archive {
         file: &File,
         content: Bytes,
     ) -> Result<()> {
-        let path = path(of, epoch, file);
-        let saved = self.store.put(&self.path(&path), content.into()).await;
+        self.put(&path(of, epoch, file), content).await
+    }
+
+    pub(crate) async fn put(&self, path: &str, content: Bytes) -> Result<()> {
+        let saved = self.store.put(&self.path(path), content.into()).await;
         saved
             .map(drop)
             .map_err(plain)
@@ -225,13 +226,16 @@ impl Archive {
 
     /// The content of a file that must be there.
     async fn get(&self, path: &str) -> Result<Bytes> {
-        let read = async || self.store.get(&self.path(path)).await?.bytes().await;
-        match read().await {
-            Err(object_store::Error::NotFound { .. }) => Err(self.damaged(path, "is missing")),
-            read => read
-                .map_err(plain)
-                .with_context(|| format!("{}/{path} cannot be read", self.url)),
+        let failed = |error| match error {
+            object_store::Error::NotFound { .. } => self.damaged(path, "is missing"),
+            error => plain(error).context(format!("{}/{path} cannot be read", self.url)),
+        };
+        let found = self.store.get(&self.path(path)).await.map_err(failed)?;
+        if found.meta.size > LARGEST_FILE {
+            let how = format!("is damaged: it is larger than {} MiB", LARGEST_FILE >> 20);
+            return Err(self.damaged(path, &how));
         }
+        found.bytes().await.map_err(failed)
     }
 
     fn damaged(&self, path: &str, how: &str) -> anyhow::Error {
@@ -316,7 +320,7 @@ impl Archive {
         let list = self.list(POINTS).try_collect::<Vec<_>>().await?;
         let mut names: Vec<_> = list
             .iter()
-            .filter_map(|(path, _)| Some(path.strip_suffix(".json")?.to_owned()))
+            .filter_map(|(path, _)| point_name(path).map(str::to_owned))
             .collect();
         names.sort();
         Ok(names)
@@ -356,6 +360,14 @@ impl Archive {
         let path = point_path(name);
         Point::read(&self.get(&path).await?)
             .ok_or_else(|| self.damaged(&path, "is damaged, or was written by another release"))
+    }
+
+    /// The same, or `None` if it is damaged.
+    pub(crate) async fn read_intact_point(&self, name: &str) -> Result<Option<Point>> {
+        match self.read_point(name).await {
+            Err(error) if error.is::<Damaged>() => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Writes a restore point. Never over another one: where two runs began in the same second, the
@@ -406,16 +418,19 @@ impl Archive {
     /// Deletes what runs that were killed have left of a file in a folder. A bucket takes files as
     /// a whole only.
     pub(crate) fn sweep(&self, before: DateTime<Utc>) -> Result<()> {
-        let Some(folder) = &self.folder else {
+        let Some(root) = &self.folder else {
             return Ok(());
         };
-        let mut folders = vec![folder.join(DATA), folder.join(POINTS)];
+        let mut folders = vec![root.join(DATA), root.join(POINTS)];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let entry = entry?;
                 let meta = entry.metadata()?;
-                // The store has a name of this form for a file that is not whole yet.
-                let unfinished = entry.file_name().to_string_lossy().contains('#');
+                let unfinished = entry
+                    .path()
+                    .strip_prefix(root)?
+                    .to_str()
+                    .is_some_and(is_unfinished);
                 if meta.is_dir() {
                     folders.push(entry.path());
                 } else if unfinished && meta.modified()? < SystemTime::from(before) {
@@ -447,6 +462,39 @@ impl Archive {
 /// Where a file of records lies.
 pub(crate) fn path((topic, partition): (&str, u32), epoch: u32, file: &File) -> String {
     format!("{DATA}/{topic}/{partition}/{epoch}/{file}")
+}
+
+/// The inverse of [`path`], for a path below [`DATA`]. `None`: no backup wrote this file.
+pub(crate) fn parse_path(below: &str) -> Option<((&str, u32), u32, File)> {
+    let parts: Vec<&str> = below.split('/').collect();
+    let [topic, partition, epoch, name] = parts[..] else {
+        return None;
+    };
+    let (of, epoch) = ((topic, partition.parse().ok()?), epoch.parse().ok()?);
+    let file: File = name.parse().ok()?;
+    let is_hash =
+        file.sha256.len() == 64 && file.sha256.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_hash && path(of, epoch, &file) == format!("{DATA}/{below}")).then_some((of, epoch, file))
+}
+
+/// The restore point in a file below [`POINTS`]. `None`: no backup wrote this file.
+fn point_name(below: &str) -> Option<&str> {
+    below
+        .strip_suffix(".json")
+        .filter(|name| crate::point::is_name(name))
+}
+
+/// The store writes a file of the archive as `PATH#NUMBER`, and renames it when it is complete.
+fn is_unfinished(path: &str) -> bool {
+    let Some((path, number)) = path.rsplit_once('#') else {
+        return false;
+    };
+    number.parse::<u64>().is_ok()
+        && match path.split_once('/') {
+            Some((DATA, below)) => parse_path(below).is_some(),
+            Some((POINTS, below)) => point_name(below).is_some(),
+            _ => false,
+        }
 }
 
 /// Where restore points lie, by name.

@@ -140,6 +140,8 @@ impl Blocks {
 
     fn read(&mut self) -> Result<Vec<Record>> {
         let count = get_length(&mut self.file)?;
+        // A record takes far more memory than its smallest encoding. No block that is written has so many.
+        ensure!(count <= BLOCK, "a block has too many records");
         let mut block = get_bytes(&mut self.file)?;
         ensure!(take(&mut self.file, 16)? == self.mark, "a block has no end");
         if self.packed {

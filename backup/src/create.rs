@@ -125,6 +125,7 @@ pub async fn create(
     }
     let new_records = run.new_records;
     drop(run);
+    crate::loss::detect(broker, archive, &point).await?;
     archive.add_point(&mut point).await?;
     Ok(summary(&point, new_records))
 }

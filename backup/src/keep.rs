@@ -8,7 +8,8 @@ use clap::Args;
 use futures::TryStreamExt;
 use serde::Serialize;
 
-use crate::archive::{Archive, DATA, path, point_path};
+use crate::archive::{Archive, DATA, parse_path, path, point_path};
+use crate::loss::Markers;
 use crate::point::{Partition, name};
 
 /// What is kept: a point that either of the two keeps.
@@ -42,7 +43,8 @@ pub struct Pruned {
     pub bytes: u64,
 }
 
-/// Deletes what is not kept. The newest point whose files are all there stays in any case.
+/// Deletes what is not kept. The newest point whose files are all there stays in any case, and so
+/// do those that [`loss`](crate::loss) protects. Files that no backup wrote are never deleted.
 pub async fn prune(archive: &Archive, keep: Keep) -> Result<Pruned> {
     ensure!(
         keep.is_given(),
@@ -51,6 +53,7 @@ pub async fn prune(archive: &Archive, keep: Keep) -> Result<Pruned> {
     // Files first: what a run adds meanwhile is then not among them.
     let files: Vec<_> = archive
         .list(DATA)
+        .try_filter(|(path, _)| std::future::ready(parse_path(path).is_some()))
         .map_ok(|(path, meta)| (format!("{DATA}/{path}"), meta))
         .try_collect()
         .await?;
@@ -58,14 +61,21 @@ pub async fn prune(archive: &Archive, keep: Keep) -> Result<Pruned> {
     let names = archive.points().await?;
     let oldest = keep
         .keep_days
-        .map(|days| name(Utc::now() - Duration::days(days.into())));
+        .map(|days| Utc::now().checked_sub_signed(Duration::days(days.into())))
+        .map(|time| name(time.unwrap_or_default()));
     let last = names.len().saturating_sub(keep.keep_last.unwrap_or(0));
 
     let mut pruned = Pruned::default();
     let mut needed = HashSet::new();
     let mut has_whole = false;
-    for (number, name) in names.into_iter().enumerate().rev() {
-        let wanted = number >= last || oldest.as_ref().is_some_and(|oldest| name >= *oldest);
+    let markers = Markers::read(archive).await?;
+    for (number, name) in names.iter().cloned().enumerate().rev() {
+        let is_recent = number >= last || oldest.as_ref().is_some_and(|oldest| name >= *oldest);
+        let is_protected = markers.protects(&name)
+            || (!is_recent && markers.detect(archive, &name, &names[number + 1..]).await?);
+        // If files of it are missing, an older one has the last copy of their records.
+        has_whole &= !is_protected;
+        let wanted = is_recent || is_protected;
         if wanted || !has_whole {
             let point = archive
                 .read_point(&name)
@@ -89,8 +99,10 @@ pub async fn prune(archive: &Archive, keep: Keep) -> Result<Pruned> {
     // Younger files are those of a run that is under way, or was killed and is continued by the
     // next.
     let since = archive.written(newest).await?;
-    for name in &pruned.deleted {
+    // The oldest first, or a run that is killed could leave one that seems to be the last before a loss.
+    for name in pruned.deleted.iter().rev() {
         archive.delete(&point_path(name)).await?;
+        markers.delete(archive, name).await?;
     }
     for (path, meta) in files
         .iter()

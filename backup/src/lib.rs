@@ -9,6 +9,7 @@ pub mod avro;
 pub mod broker;
 pub mod create;
 pub mod keep;
+pub mod loss;
 pub mod point;
 pub mod progress;
 pub mod publish;

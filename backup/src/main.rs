@@ -11,10 +11,13 @@ use rivven_backup::archive::Archive;
 use rivven_backup::broker::Broker;
 use rivven_backup::keep::{Keep, Pruned, prune};
 use rivven_backup::topics::{Choice, choose};
-use rivven_backup::{create, progress, publish, verify, volume};
+use rivven_backup::{create, loss, progress, publish, verify, volume};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// How many protected restore points go into the termination message, which takes 4 KiB.
+const MOST_REPORTED: usize = 20;
 
 /// Saves the records of a Rivven broker, and brings them back.
 ///
@@ -57,6 +60,8 @@ enum Command {
     Verify(VerifyArgs),
     /// Delete old restore points, and the files that no other one needs
     Prune(PruneArgs),
+    /// Let a restore point expire that is protected because the broker has lost its records
+    ConfirmLoss(ConfirmArgs),
     /// Bring records back: exactly, on the volume of a broker that has not started yet, or into a
     /// running broker
     Restore(RestoreArgs),
@@ -89,6 +94,14 @@ struct CreateArgs {
     compress: u32,
     #[command(flatten)]
     keep: Keep,
+    /// Confirm the loss of these restore points first, if they are still protected
+    #[arg(
+        long,
+        value_name = "NAMES",
+        value_delimiter = ',',
+        env = "RIVVEN_BACKUP_CONFIRM_LOSS"
+    )]
+    confirm_loss: Vec<String>,
     /// Write what was saved into this file too, if all was, as a short line of JSON: in a pod,
     /// /dev/termination-log
     #[arg(long, value_name = "FILE")]
@@ -109,6 +122,15 @@ struct VerifyArgs {
     /// Only this restore point
     #[arg(long, value_name = "NAME")]
     point: Option<String>,
+}
+
+#[derive(Debug, Args)]
+struct ConfirmArgs {
+    #[command(flatten)]
+    source: Source,
+    /// The restore point, by its name or time
+    #[arg(long, value_name = "NAME")]
+    point: String,
 }
 
 #[derive(Debug, Args)]
@@ -198,40 +220,7 @@ async fn run(cli: Cli) -> Result<ExitCode> {
         progress::tell(port).await;
     }
     match cli.command {
-        Command::Create(args) => {
-            let archive = Archive::open(&args.output)?;
-            let mut broker = Broker::connect(&args.broker).await?;
-            let mut created =
-                create::create(&mut broker, &archive, &args.choice, args.compress).await?;
-            let mut text = format!(
-                "restore point {}: {} records, {} of them new, in {}",
-                created.point,
-                created.records,
-                created.new_records,
-                size(created.bytes)
-            );
-            for (topic, missing) in &created.missing {
-                write!(
-                    text,
-                    "\n{topic}: {missing} offsets have no record on the broker (compacted, transactions, or lost there)"
-                )?;
-            }
-            for error in &created.errors {
-                write!(text, "\nNOT SAVED: {error}")?;
-            }
-            if !created.errors.is_empty() {
-                printer.result(&created, &text)?;
-                return Ok(ExitCode::FAILURE);
-            }
-            if args.keep.is_given() {
-                let pruned = prune(&archive, args.keep).await?;
-                write!(text, "\n{}", deleted(&pruned))?;
-                created.pruned = Some(pruned);
-            }
-            printer.result(&created, &text)?;
-            leave(args.result.as_deref(), &created.brief())?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Create(args) => save(args, printer).await,
         Command::List(source) => list(&source.url, printer).await,
         Command::Verify(args) => {
             let found =
@@ -273,12 +262,77 @@ async fn run(cli: Cli) -> Result<ExitCode> {
             })
         }
         Command::Prune(args) => {
-            let pruned = prune(&Archive::open(&args.source.url)?, args.keep).await?;
-            printer.result(&pruned, &deleted(&pruned))?;
+            let archive = Archive::open(&args.source.url)?;
+            let pruned = prune(&archive, args.keep).await?;
+            let text = deleted(&pruned) + &losses(&loss::protected(&archive).await?);
+            printer.result(&pruned, &text)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::ConfirmLoss(args) => {
+            let archive = Archive::open(&args.source.url)?;
+            let point = archive.find(Some(&args.point)).await?;
+            loss::confirm(&archive, &point).await?;
+            let text = format!("restore point {point} now expires like any other");
+            printer.result(&json!({ "confirmed": point }), &text)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Restore(args) => restore(args, printer).await,
     }
+}
+
+async fn save(args: CreateArgs, printer: Printer) -> Result<ExitCode> {
+    let archive = Archive::open(&args.output)?;
+    let mut broker = Broker::connect(&args.broker).await?;
+    let mut created = create::create(&mut broker, &archive, &args.choice, args.compress).await?;
+    let mut text = format!(
+        "restore point {}: {} records, {} of them new, in {}",
+        created.point,
+        created.records,
+        created.new_records,
+        size(created.bytes)
+    );
+    for (topic, missing) in &created.missing {
+        write!(
+            text,
+            "\n{topic}: {missing} offsets have no record on the broker (compacted, transactions, or lost there)"
+        )?;
+    }
+    for error in &created.errors {
+        write!(text, "\nNOT SAVED: {error}")?;
+    }
+    if !created.errors.is_empty() {
+        printer.result(&created, &text)?;
+        return Ok(ExitCode::FAILURE);
+    }
+    for point in loss::protected(&archive).await? {
+        if args.confirm_loss.contains(&point) {
+            loss::confirm(&archive, &point).await?;
+        }
+    }
+    if args.keep.is_given() {
+        let pruned = prune(&archive, args.keep).await?;
+        write!(text, "\n{}", deleted(&pruned))?;
+        created.pruned = Some(pruned);
+    }
+    let protected = loss::protected(&archive).await?;
+    let (mut result, mut brief) = (json!(created), created.brief().parse::<Value>()?);
+    if !protected.is_empty() {
+        result["protected"] = json!(protected);
+        brief["protected"] = json!(protected[protected.len().saturating_sub(MOST_REPORTED)..]);
+    }
+    printer.result(&result, &(text + &losses(&protected)))?;
+    leave(args.result.as_deref(), &brief.to_string())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// One line for each protected restore point.
+fn losses(protected: &[String]) -> String {
+    let line = |point| {
+        format!(
+            "\nPROTECTED: the broker has lost records of restore point {point}; restore them with `--point {point}`, or let it expire with `rivven-backup confirm-loss --source URL --point {point}`"
+        )
+    };
+    protected.iter().map(line).collect()
 }
 
 async fn list(url: &str, printer: Printer) -> Result<ExitCode> {
@@ -294,6 +348,7 @@ async fn list(url: &str, printer: Printer) -> Result<ExitCode> {
     );
     for place in &places {
         let archive = Archive::open(place)?;
+        let protected = loss::protected(&archive).await?;
         for name in archive.points().await? {
             let point = archive.read_point(&name).await?;
             let sum = |of: fn(&rivven_backup::point::Partition) -> u64| -> u64 {
@@ -307,8 +362,9 @@ async fn list(url: &str, printer: Printer) -> Result<ExitCode> {
                 size(bytes)
             )?;
             points
-                .push(json!({ "point": name, "topics": topics, "records": records, "bytes": bytes, "archive": place }));
+                .push(json!({ "point": name, "topics": topics, "records": records, "bytes": bytes, "archive": place, "protected": protected.contains(&name) }));
         }
+        text += &losses(&protected);
     }
     if points.is_empty() {
         text = format!("{url} holds no restore point");
@@ -321,6 +377,13 @@ async fn restore(args: RestoreArgs, printer: Printer) -> Result<ExitCode> {
     let archive = Archive::open(&args.source.url)?;
     let point = archive.point(args.point.as_deref()).await?;
     let name = point.name();
+    if args.point.is_none()
+        && let Some(before) = loss::protected(&archive).await?.last()
+    {
+        eprintln!(
+            "warning: the broker lost records before restore point {name}; `--point {before}` has them"
+        );
+    }
     let chosen = choose(point, &args.choice, &args.rename)?;
     let Destination { volume, target } = args.destination;
     // Rivven's documentation gives a folder as the target.

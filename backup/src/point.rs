@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, NaiveDateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::sha256;
@@ -14,6 +14,8 @@ use crate::archive::sha256;
 /// come the hash of the point and the point, so that one changed byte is found.
 const BEGIN: &str = r#"{"format":1,"sha256":""#;
 const THEN: &str = r#"","point":"#;
+
+const NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// Group, topic, partition, offset.
 pub type Groups = BTreeMap<String, BTreeMap<String, BTreeMap<u32, u64>>>;
@@ -76,7 +78,18 @@ impl Point {
     pub fn read(file: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(file).ok()?.strip_prefix(BEGIN)?;
         let (hash, text) = text.strip_suffix('}')?.split_once(THEN)?;
-        (hash == sha256(text.as_bytes())).then(|| serde_json::from_str(text).ok())?
+        let point: Self =
+            (hash == sha256(text.as_bytes())).then(|| serde_json::from_str(text).ok())??;
+        point.is_consistent().then_some(point)
+    }
+
+    /// The hash detects damage, but whoever can write the archive can compute it too.
+    fn is_consistent(&self) -> bool {
+        let total = self.partitions().try_fold(0_u64, |total, (.., partition)| {
+            let offsets = partition.end.checked_sub(partition.start)?;
+            total.checked_add(offsets.max(partition.records).max(partition.bytes))
+        });
+        total.is_some()
     }
 
     /// Its name in the archive.
@@ -96,7 +109,12 @@ impl Point {
 
 /// The name of a point of this time. Names sort as times do.
 pub fn name(time: DateTime<Utc>) -> String {
-    time.format("%Y%m%dT%H%M%SZ").to_string()
+    time.format(NAME).to_string()
+}
+
+/// Whether [`name`] could have returned this.
+pub(crate) fn is_name(text: &str) -> bool {
+    NaiveDateTime::parse_from_str(text, NAME).is_ok_and(|time| name(time.and_utc()) == text)
 }
 
 /// A file of records. Its name says all that a later run must know, so that none has to be read to

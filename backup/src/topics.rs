@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use rivven_fsm::pattern::matches;
 
 use crate::point::{Groups, Point, Topic};
 
@@ -21,22 +22,9 @@ pub struct Choice {
 impl Choice {
     /// Whether a topic is meant.
     pub fn has(&self, topic: &str) -> bool {
-        let any = |patterns: &[String]| patterns.iter().any(|pattern| fits(pattern, topic));
+        let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, topic));
         (self.topics.is_empty() || any(&self.topics)) && !any(&self.exclude)
     }
-}
-
-fn fits(pattern: &str, text: &str) -> bool {
-    let Some((begin, rest)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let Some(text) = text.strip_prefix(begin) else {
-        return false;
-    };
-    text.char_indices()
-        .map(|(at, _)| at)
-        .chain([text.len()])
-        .any(|at| fits(rest, &text[at..]))
 }
 
 /// Topics of a restore point under the names that they get.
@@ -123,7 +111,7 @@ mod tests {
             ("*-x", "a-xx", false),
             ("a*a", "a", false),
         ] {
-            assert_eq!(fits(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
         }
     }
 }

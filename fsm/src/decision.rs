@@ -54,6 +54,12 @@ condition_types! {
     Reconciling,
     /// The object gets no further before a person acts. Absent otherwise.
     Stalled,
+    /// The spec in force stays within the values `allowed` of the chart. Absent if it does.
+    SpecAllowed,
+    /// The spec contains no password or key. Absent if it contains none.
+    CredentialsProtected,
+    /// The archive is not on a broker's volume. Absent if it is not.
+    ArchiveSeparate,
 }
 
 impl ConditionType {
@@ -71,6 +77,9 @@ impl ConditionType {
             | Self::ClientsRestricted
             | Self::ConnectorsAccepted
             | Self::Monitored
+            | Self::SpecAllowed
+            | Self::CredentialsProtected
+            | Self::ArchiveSeparate
             | Self::RetentionEnforced => Some(ConditionStatus::True),
         }
     }
@@ -236,6 +245,17 @@ impl<Step> Decision<Step> {
         Self::toward(kind, recorded, Phase::waiting(recorded), reason, message)
             .with_condition(ConditionType::Ready, false, reason, message)
             .with_condition(ConditionType::SpecAccepted, false, reason, message)
+    }
+
+    /// The decision for an object whose reconcile panicked. The panic's own message is left out,
+    /// because it may quote a Secret.
+    pub fn panicked(kind: Kind, recorded: Option<Phase>) -> Self {
+        let phase = match recorded {
+            Some(Phase::Terminating) => Phase::Terminating,
+            _ => Phase::waiting(recorded),
+        };
+        let message = "the operator panicked while it reconciled this object, and retries with back-off; report this bug with the operator's log";
+        Self::standing(kind, recorded, phase, Reason::ReconcilePanicked, message)
     }
 
     /// This decision after one of its steps failed: what to record until the next attempt.

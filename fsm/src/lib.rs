@@ -17,12 +17,14 @@ pub mod cluster;
 pub mod connect;
 pub mod decision;
 pub mod guard;
+pub mod pattern;
 pub mod phase;
 pub mod reason;
 pub mod restore;
 pub mod retention;
 pub mod schedule;
 pub mod topic;
+pub mod warning;
 pub mod window;
 
 pub use decision::{Blocked, Condition, ConditionStatus, ConditionType, Decision, Planned};

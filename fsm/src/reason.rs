@@ -308,7 +308,7 @@ reasons! {
     /// Brokers that know no login are open to clients of every namespace.
     OpenToAllNamespaces => "Say in `networkPolicy.clientsFrom` where clients are; `[\"*\"]` if they may be in every namespace.",
     /// Brokers that know no login have addresses outside.
-    OpenToOutside => "Restrict access at the load balancer, then set `externalAccess.withoutLogin: true`. Or take `externalAccess` out.",
+    OpenToOutside => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or take `externalAccess` out.",
 
     /// Access rules are asked for, and this broker version knows none.
     NotSupportedByBroker => "Use a broker version that enforces access rules, and say in `networkPolicy.clientsFrom` who may connect meanwhile.",
@@ -322,6 +322,14 @@ reasons! {
     /// Access rules are written where the brokers can read them. Whether they enforce them is told
     /// by nothing.
     EnforcementUnknown => "Try with a client what the rules forbid, and say in `networkPolicy.clientsFrom` who may connect.",
+    /// The operator panicked while it reconciled this object. Other objects are not affected.
+    ReconcilePanicked => "Report this bug with the operator's log. The operator retries with back-off; if the panic followed a change of the object, revert that change.",
+    /// A connector has a password or key in its spec, which everybody with the role `view` can read.
+    CredentialsInSpec => "Move the values into the Secret that `configSecretRef` names, and rotate them.",
+    /// The archive is on a broker's volume, so it is lost together with the records.
+    ArchiveOnBrokerVolume => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
+    /// The broker no longer has records that it had acknowledged.
+    RecordsGone needs person => "Restore the records or confirm the loss: see \"Records are gone\" in docs/disaster-recovery.md.",
 }
 
 impl fmt::Display for Reason {

@@ -8,7 +8,7 @@ use rivven_fsm::cluster::Object;
 use serde::Deserialize;
 
 use super::common::reference;
-use super::{RivvenClusterSpec, RivvenConnectSpec};
+use super::{InheritedMetadata, RivvenClusterSpec, RivvenConnectSpec};
 
 /// The values `allowed` of the operator's chart. What is not said is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -133,6 +133,14 @@ impl Allowed {
         refused.extend(self.refused_annotations("inheritedMetadata.annotations", Some(inherited)));
         refused.extend(self.refused_annotations("podAnnotations", Some(&spec.pod_annotations)));
         refused
+    }
+
+    /// The annotations that a backup or a restore may not put on its Jobs.
+    pub(crate) fn refused_of_jobs(&self, inherited: &InheritedMetadata) -> Vec<String> {
+        self.refused_annotations(
+            "inheritedMetadata.annotations",
+            Some(&inherited.annotations),
+        )
     }
 
     fn refused_of_pods(

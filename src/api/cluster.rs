@@ -423,6 +423,11 @@ pub struct ExternalAccessSpec {
     /// brokers ask nobody to log in. Otherwise the condition `ClientsRestricted` tells of it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub without_login: bool,
+    /// The only client addresses that the load balancers admit, as CIDR ranges such as
+    /// `203.0.113.0/24`. Needs `type: LoadBalancer`. Default: all addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 49)))]
+    pub load_balancer_source_ranges: Vec<String>,
     /// Annotations of the Services, as controllers of load balancers read them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]

@@ -9,7 +9,7 @@ use rivven_fsm::window::Window;
 use rivven_fsm::{cluster, schedule, topic};
 use serde_json::Value;
 
-use super::cluster::MaintenanceWindow;
+use super::cluster::{ExternalAccessSpec, ExternalAccessType, MaintenanceWindow};
 use super::common::release;
 use super::metadata::{annotation_problems, is_own, label_problems};
 use super::pods::{PodFields, resource_problems};
@@ -260,6 +260,7 @@ impl RivvenClusterSpec {
         for (field, annotations) in [services, ingress].into_iter().flatten() {
             problems.extend(annotation_problems(field, annotations, is_own));
         }
+        problems.extend(self.external_access.iter().filter_map(source_range_problem));
         let host = self.ingress.as_ref().map_or("", |ingress| &ingress.host);
         if host.parse::<std::net::IpAddr>().is_ok() {
             problems.push(format!(
@@ -288,6 +289,22 @@ impl RivvenClusterSpec {
             .as_deref()
             .filter(|_| self.auth.enabled && self.auth.rbac.enabled)
     }
+}
+
+fn source_range_problem(access: &ExternalAccessSpec) -> Option<String> {
+    const FIELD: &str = "externalAccess.loadBalancerSourceRanges";
+    let ranges = &access.load_balancer_source_ranges;
+    if !ranges.is_empty() && access.type_ != ExternalAccessType::LoadBalancer {
+        return Some(format!(
+            "{FIELD}: only a load balancer enforces them; set type: LoadBalancer, or remove them"
+        ));
+    }
+    let wrong = ranges
+        .iter()
+        .find(|range| range.parse::<ipnet::IpNet>().is_err())?;
+    Some(format!(
+        "{FIELD}: {wrong:?} is not a CIDR range; write one such as 203.0.113.0/24"
+    ))
 }
 
 fn reserved_variables<'a>(env: &'a [EnvVar], reserved: &'a [&str]) -> impl Iterator<Item = String> {

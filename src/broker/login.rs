@@ -59,6 +59,11 @@ impl Login {
         (&self.0.username, &self.0.password)
     }
 
+    /// The length of user and password together.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.username.len() + self.0.password.len()
+    }
+
     /// Why it is of no use to try it at this start of a broker.
     pub(super) fn refusal(&self, container_id: &str) -> Option<Error> {
         self.refusals()

@@ -7,15 +7,30 @@ const HIDDEN: &str = "[redacted]";
 /// How many characters of a value must stand at the end of a text that was cut to be taken for its
 /// beginning.
 const TELLING: usize = 4;
+/// The work that is spent on one text, in characters looked at: a few milliseconds, and enough for
+/// some thousand values.
+const BUDGET: usize = 1_000_000;
+/// How much of the budget it takes to compare a character in all its encodings.
+const COMPARISON: usize = 20;
 
 /// The text without these values and without the logins in its URLs.
 ///
 /// A value is also found percent-encoded, as in a URL, escaped, as in JSON, without its line
-/// breaks, and where the text was cut in the middle of it. Of values that contain each other the
-/// longest has to come first.
+/// breaks, and where the text was cut in the middle of it. If the search would take too long, the
+/// whole text is hidden.
 pub fn without_secrets(text: &str, values: &[String]) -> String {
-    let values = values.iter().filter(|value| !value.is_empty());
-    without_logins(&values.fold(text.to_owned(), |text, value| without(&text, value)))
+    let Some(mut found) = find(text, values) else {
+        return HIDDEN.to_owned();
+    };
+    found.sort_unstable();
+    let (mut clean, mut copied) = (String::new(), 0);
+    for (start, end) in found {
+        if start >= copied {
+            clean.extend([&text[copied..start], HIDDEN]);
+        }
+        copied = copied.max(end);
+    }
+    without_logins(&(clean + &text[copied..]))
 }
 
 /// The text without `user:password@` in its URLs. A password that is not encoded may itself contain
@@ -39,23 +54,32 @@ pub(super) fn without_logins(text: &str) -> String {
     clean
 }
 
-fn without(text: &str, value: &str) -> String {
-    let mut clean = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(character) = rest.chars().next() {
-        if let Some(after) = after(rest, value) {
-            clean.push_str(HIDDEN);
-            rest = after;
-        } else {
-            clean.push(character);
-            rest = &rest[character.len_utf8()..];
+/// Where the values start and end. `None`: the budget is used up.
+///
+/// All are searched in the original text: a value that is part of [`HIDDEN`] would otherwise make
+/// the text grow with each replacement.
+fn find(text: &str, values: &[String]) -> Option<Vec<(usize, usize)>> {
+    let (mut found, mut budget) = (Vec::new(), BUDGET);
+    for value in values {
+        let Some(first) = value.chars().next() else {
+            continue;
+        };
+        budget = budget.checked_sub(text.len())?;
+        let may_start = |c| c == first || matches!(c, '%' | '\\' | '+') || first.is_control();
+        for (start, _) in text.match_indices(may_start) {
+            let end = after(&text[start..], value, &mut budget).map(|rest| text.len() - rest.len());
+            if budget == 0 {
+                return None;
+            }
+            // A value of control characters alone also matches the empty text.
+            found.extend(end.filter(|end| *end > start).map(|end| (start, end)));
         }
     }
-    clean
+    Some(found)
 }
 
 /// What follows the value in a text that begins with it.
-fn after<'a>(text: &'a str, value: &str) -> Option<&'a str> {
+fn after<'a>(text: &'a str, value: &str, budget: &mut usize) -> Option<&'a str> {
     // A `%` may be itself or begin an encoded character, so there can be several places where the
     // value goes on.
     let mut places = vec![text];
@@ -63,13 +87,14 @@ fn after<'a>(text: &'a str, value: &str) -> Option<&'a str> {
         if found >= TELLING && places.contains(&CUT) {
             return Some(CUT);
         }
+        *budget = budget.saturating_sub(COMPARISON * places.len());
         places = places
             .into_iter()
             .flat_map(|text| after_character(text, character))
             .collect();
         places.sort_unstable_by_key(|text| text.len());
         places.dedup_by_key(|text| text.len());
-        if places.is_empty() {
+        if places.is_empty() || *budget == 0 {
             return None;
         }
     }
@@ -191,5 +216,32 @@ mod tests {
         ] {
             assert_eq!(without_secrets(text, &[]), clean);
         }
+    }
+
+    #[test]
+    fn no_values_make_the_search_endless() {
+        assert_eq!(
+            without_secrets("no login", &["\u{1}".repeat(4)]),
+            "no[redacted]login"
+        );
+        let parts: Vec<String> = ["reda", "cted"]
+            .repeat(100)
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
+        assert_eq!(without_secrets("a reda b", &parts), "a [redacted] b");
+        let text = "password-1 was refused ".repeat(12);
+        let many: Vec<String> = (0..60_000).map(|nth| format!("password-{nth}")).collect();
+        assert_eq!(without_secrets(&text, &many), HIDDEN);
+        assert_eq!(
+            without_secrets(&text, &["\u{1}".repeat(1 << 20) + "x"]),
+            HIDDEN
+        );
+    }
+
+    #[test]
+    fn values_that_overlap_are_hidden_together() {
+        let values = ["abcd", "cdefgh"].map(str::to_owned);
+        assert_eq!(without_secrets("1 abcdefgh 2", &values), "1 [redacted] 2");
     }
 }

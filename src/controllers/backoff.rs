@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use tokio::time::Instant;
 
 const FIRST: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_mins(1);
@@ -34,6 +35,31 @@ impl Backoffs {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .remove(uid);
+    }
+}
+
+/// The objects whose reconcile panicked, by uid: when each is retried, and how long it waits for that.
+///
+/// A success does not reset this back-off, because several controllers reconcile a cluster and
+/// only one of them may panic. It starts anew when the last panic is long ago.
+#[derive(Default)]
+pub struct Panics(Mutex<HashMap<String, (Instant, Duration)>>);
+
+impl Panics {
+    /// How long to wait after one more panic.
+    pub fn note(&self, uid: &str) -> Duration {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, (retry, _)| retry.elapsed() < LIMIT);
+        let wait = all.get(uid).map_or(FIRST, |(_, wait)| LIMIT.min(*wait * 2));
+        all.insert(uid.to_owned(), (Instant::now() + wait, wait));
+        wait
+    }
+
+    /// How long the object still has to wait.
+    pub fn remaining(&self, uid: &str) -> Option<Duration> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let remaining = all.get(uid)?.0.saturating_duration_since(Instant::now());
+        (!remaining.is_zero()).then_some(remaining)
     }
 }
 

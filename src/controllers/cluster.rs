@@ -7,6 +7,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::{Step, decide, retry_after, step_failed};
+use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind};
 
 use super::context::{AFTER_REFUSAL, Context, ReconcileError};
@@ -37,6 +38,10 @@ pub(super) async fn reconcile(
         decision = decision.look_again_in(again);
     }
 
+    if !view.observation.admission.refusals().is_empty() {
+        decision =
+            Warning::NOT_ALLOWED.report(decision, &ctx.observer.not_allowed_in_force(&cluster));
+    }
     let uid = cluster.uid().unwrap_or_default();
     let fault = ctx.faults.standing(&uid, &decision);
     if let Some(fault) = &fault {

@@ -7,12 +7,14 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::connect::{Step, decide, step_failed};
+use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind};
 
 use super::context::{AFTER_REFUSAL, Context, ReconcileError};
 use crate::api::RivvenConnect;
 use crate::execute::{StepError, report};
 use crate::observe::{ConnectView, Reading};
+use crate::render::connect::risks;
 
 const KIND: Kind = Kind::Connect;
 
@@ -45,6 +47,7 @@ pub(super) async fn reconcile(
             return Ok(Action::await_change());
         };
         connect = newest;
+        drop(view);
         view = ctx.observer.connect(&connect, Reading::Newest).await?;
         decision = decide(&view.observation, ctx.now());
     }
@@ -129,6 +132,8 @@ async fn record(
     view: &ConnectView,
     decision: &Decision<Step>,
 ) -> Result<(), StepError> {
+    let decision =
+        &Warning::CREDENTIALS_IN_SPEC.report(decision.clone(), &risks::credentials(&connect.spec));
     let status = report::connect(connect, &view.observation, decision, ctx.now());
     ctx.record(
         KIND,

@@ -10,19 +10,20 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::object::HasStatus;
 use kube::runtime::controller::Action;
+use rivven_fsm::warning::Warning;
 use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::{error, info, warn};
 
-use super::backoff::Backoffs;
+use super::backoff::{Backoffs, Panics};
 use super::faults::Faults;
 use super::retention::Retentions;
 use super::turns::{Turn, Turns};
 use crate::execute::{Executor, StepError, status};
 use crate::names;
-use crate::observe::{ObserveError, Observer};
+use crate::observe::{ObserveError, Observer, RecordedStatus};
 use crate::process::metrics::{Category, Metrics, Outcome, StepOutcome};
 
 /// How soon to look again at an object after a step of it was refused: what that was remembered as
@@ -48,6 +49,8 @@ pub struct Context {
     pub resync: Duration,
     pub(super) backoffs: Backoffs,
     pub(super) faults: Faults,
+    pub(super) panics: Panics,
+    injects_panics: bool,
     pub(super) retentions: Retentions,
     turns: Turns,
     written: Mutex<HashMap<String, u64>>,
@@ -103,6 +106,8 @@ impl Context {
             faults,
             retentions,
             turns,
+            panics: Panics::default(),
+            injects_panics: false,
             written: Mutex::default(),
             clock,
         }
@@ -113,6 +118,16 @@ impl Context {
     pub fn with_clock(self, clock: impl Fn() -> DateTime<Utc> + Send + Sync + 'static) -> Self {
         Self {
             clock: Arc::new(clock),
+            ..self
+        }
+    }
+
+    /// For tests: the reconcile of an object with the annotation `rivven.io/test-panic` panics.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn injecting_panics(self, injects_panics: bool) -> Self {
+        Self {
+            injects_panics,
             ..self
         }
     }
@@ -146,6 +161,11 @@ impl Context {
             Ok(object) => Ok(object),
             Err(message) => self.unreadable(kind, meta, &message, began).await?,
         };
+        if self.injects_panics
+            && let Ok(object) = &object
+        {
+            crate::process::panics::inject(object.meta());
+        }
         Ok(object.map(|object| (object, turn)))
     }
 
@@ -184,7 +204,7 @@ impl Context {
         seen.is_some() && seen == meta.uid.as_ref().and_then(|uid| written.get(uid)).copied()
     }
 
-    /// Forgets an object that is gone.
+    /// Forgets an object that is gone, or whose reconcile panicked.
     pub(super) fn forget(&self, kind: Kind, meta: &ObjectMeta) {
         self.metrics.forget(
             kind,
@@ -212,6 +232,7 @@ impl Context {
             self.faults.forget(uid);
             self.observer.refusals().forget_written(uid);
             self.observer.forget_retention(uid);
+            self.observer.forget_owner(uid);
             self.retentions.forget(uid);
         }
     }
@@ -247,6 +268,11 @@ impl Context {
             .filter(|accepted| {
                 accepted.status == ConditionStatus::False && !says(before, accepted)
             });
+        let warnings: Vec<&Condition> = Warning::ALL
+            .iter()
+            .filter_map(|warning| decision.condition(warning.condition))
+            .filter(|warning| !says(before, warning))
+            .collect();
         let began = Instant::now();
         let written = self
             .executor
@@ -260,6 +286,16 @@ impl Context {
         self.wrote(&written);
         *object.meta_mut() = written;
         *object.status_mut() = Some(status);
+        for warning in warnings {
+            self.executor
+                .tell_warning(
+                    object,
+                    warning.kind.as_str(),
+                    warning.reason,
+                    warning.message.clone(),
+                )
+                .await;
+        }
         if self.count_transition(kind, recorded, decision) {
             let from = recorded.map_or("new", Phase::as_str);
             info!(
@@ -317,13 +353,34 @@ impl Context {
             return Ok(Ok(before.stand_in()?));
         }
         let decision = Decision::<()>::malformed(kind, before.phase, message);
+        if self
+            .record_untyped::<K>(kind, meta, &before, &decision)
+            .await?
+        {
+            warn!(object = %named(kind, meta), outcome = %format_args!("malformed: {}", decision.message));
+        }
+        Ok(Err(self.next(kind, meta, &decision, began)))
+    }
+
+    /// Writes phase, reason, message and conditions, and leaves the rest of the status. Returns
+    /// whether that changed it.
+    pub(super) async fn record_untyped<K>(
+        &self,
+        kind: Kind,
+        meta: &ObjectMeta,
+        before: &RecordedStatus,
+        decision: &Decision<()>,
+    ) -> Result<bool, StepError>
+    where
+        K: Resource<DynamicType = ()>,
+    {
         let mut after = before.raw.clone();
         after["phase"] = json!(decision.phase.as_str());
         after["reason"] = json!(decision.reason.as_str());
         after["message"] = json!(decision.message);
         after["observedGeneration"] = json!(meta.generation);
         after["conditions"] = json!(status::conditions(
-            &decision,
+            decision,
             &before.conditions,
             meta.generation,
             &status::kubernetes_time(self.now())
@@ -332,12 +389,8 @@ impl Context {
             .executor
             .write_status::<K>(meta, &before.raw, &after)
             .await?;
-        if let Some(written) = written {
-            self.wrote(&written);
-            warn!(object = %named(kind, meta), outcome = %format_args!("malformed: {}", decision.message));
-        }
-        self.show(kind, meta, &decision);
-        Ok(Err(self.next(kind, meta, &decision, began)))
+        self.show(kind, meta, decision);
+        Ok(written.inspect(|written| self.wrote(written)).is_some())
     }
 
     /// Logs, counts and tells what became of a step. `among`: what many such objects have in
@@ -459,7 +512,7 @@ fn says(status: &impl Serialize, condition: &Condition) -> bool {
 }
 
 /// An object as log lines name it: `RivvenCluster default/quickstart`.
-fn named(kind: Kind, meta: &ObjectMeta) -> String {
+pub(super) fn named(kind: Kind, meta: &ObjectMeta) -> String {
     let [namespace, name] =
         [&meta.namespace, &meta.name].map(|part| part.as_deref().unwrap_or_default());
     format!("{kind} {namespace}/{name}")

@@ -8,13 +8,15 @@ use chrono::{DateTime, Utc};
 use kube::core::{DeserializeGuard, NamespaceResourceScope};
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
+use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind, backup, restore};
 use serde::de::DeserializeOwned;
 
 use super::context::{Context, ReconcileError};
-use crate::api::{RivvenBackup, RivvenRestore};
+use crate::api::backup::Destination;
+use crate::api::{InheritedMetadata, RivvenBackup, RivvenRestore};
 use crate::execute::{StepError, report};
-use crate::observe::{BackupView, ObserveError, RestoreView};
+use crate::observe::{BackupView, ObserveError, RestoreView, confirmed_losses};
 
 /// How often to look how far the work is.
 const PROGRESS: Duration = Duration::from_secs(10);
@@ -34,7 +36,7 @@ pub(super) trait ByJobs:
     type Step: Debug + PartialEq + Send + Sync;
 
     fn look(&self, ctx: &Context) -> impl Future<Output = Result<Self::View, ObserveError>> + Send;
-    fn decide(view: &Self::View, now: DateTime<Utc>) -> Decision<Self::Step>;
+    fn decide(&self, view: &Self::View, now: DateTime<Utc>) -> Decision<Self::Step>;
     /// Whether a pod is at work.
     fn is_under_way(view: &Self::View) -> bool;
     /// Whether the step begins what must not be done twice.
@@ -71,7 +73,7 @@ pub(super) async fn reconcile<K: ByJobs>(
     };
     let uid = object.uid().unwrap_or_default();
     let mut view = object.look(&ctx).await?;
-    let mut decision = K::decide(&view, ctx.now());
+    let mut decision = object.decide(&view, ctx.now());
     if decision.steps.iter().any(K::begins) {
         // A new process may be shown a past in which it had not been done, and would do it twice.
         let newest = ctx.observer.newest(&object).await?;
@@ -80,7 +82,7 @@ pub(super) async fn reconcile<K: ByJobs>(
         };
         object = newest;
         view = object.look(&ctx).await?;
-        decision = K::decide(&view, ctx.now());
+        decision = object.decide(&view, ctx.now());
     }
 
     // What failed is told until it succeeds.
@@ -114,20 +116,40 @@ pub(super) async fn reconcile<K: ByJobs>(
     Ok(ctx.next(K::KIND, object.meta(), &decision, began))
 }
 
+fn with_warnings<S: Clone>(
+    ctx: &Context,
+    object: &impl ByJobs,
+    inherited: &InheritedMetadata,
+    archive: &Destination,
+    decision: &Decision<S>,
+) -> Decision<S> {
+    let not_allowed = ctx.observer.allowed().refused_of_jobs(inherited);
+    let shared = ctx
+        .observer
+        .shared_volume(&object.namespace().unwrap_or_default(), archive);
+    let decision = Warning::NOT_ALLOWED.report(decision.clone(), &not_allowed);
+    Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, shared.as_slice())
+}
+
 impl ByJobs for RivvenBackup {
     const KIND: Kind = Kind::Backup;
-    type View = BackupView;
+    /// With the protected restore points.
+    type View = (BackupView, Vec<String>);
     type Step = backup::Step;
 
-    async fn look(&self, ctx: &Context) -> Result<BackupView, ObserveError> {
-        ctx.observer.backup(self, ctx.now()).await
+    async fn look(&self, ctx: &Context) -> Result<Self::View, ObserveError> {
+        ctx.observer.backup_with_losses(self, ctx.now()).await
     }
 
-    fn decide(view: &BackupView, now: DateTime<Utc>) -> Decision<backup::Step> {
-        backup::decide(&view.observation, now)
+    fn decide(&self, (view, protected): &Self::View, now: DateTime<Utc>) -> Decision<backup::Step> {
+        let (mut protected, confirmed) = (protected.clone(), confirmed_losses(self));
+        protected.retain(|point| !confirmed.contains(&point.as_str()));
+        let (namespace, name) = (self.namespace().unwrap_or_default(), self.name_any());
+        let decision = backup::decide(&view.observation, now);
+        backup::report_losses(decision, &view.observation, (&namespace, &name), &protected)
     }
 
-    fn is_under_way(view: &Self::View) -> bool {
+    fn is_under_way((view, _): &Self::View) -> bool {
         view.observation.running.is_some()
     }
 
@@ -150,16 +172,19 @@ impl ByJobs for RivvenBackup {
     async fn run(
         &mut self,
         ctx: &Context,
-        view: &BackupView,
+        (view, protected): &Self::View,
         step: &backup::Step,
     ) -> Result<String, StepError> {
-        ctx.executor.backup_step(self, view, step).await
+        match step {
+            backup::Step::Note(success) => ctx.executor.note_backup(self, success, protected).await,
+            _ => ctx.executor.backup_step(self, view, step).await,
+        }
     }
 
     async fn record(
         &mut self,
         ctx: &Context,
-        view: &BackupView,
+        (view, _): &Self::View,
         decision: &Decision<backup::Step>,
     ) -> Result<(), StepError> {
         let seen = &view.observation;
@@ -167,6 +192,13 @@ impl ByJobs for RivvenBackup {
             let [namespace, name] = [self.namespace().unwrap_or_default(), self.name_any()];
             ctx.metrics.backup(&namespace, &name, &last);
         }
+        let decision = &with_warnings(
+            ctx,
+            self,
+            &self.spec.inherited_metadata,
+            &self.spec.destination,
+            decision,
+        );
         let status = report::backup(self, seen, (view.next, view.progress), decision, ctx.now());
         ctx.record(Self::KIND, self, status, decision, (seen.recorded, None))
             .await
@@ -182,7 +214,7 @@ impl ByJobs for RivvenRestore {
         ctx.observer.restore(self, ctx.now()).await
     }
 
-    fn decide(view: &RestoreView, now: DateTime<Utc>) -> Decision<restore::Step> {
+    fn decide(&self, view: &RestoreView, now: DateTime<Utc>) -> Decision<restore::Step> {
         restore::decide(&view.observation, now)
     }
 
@@ -222,6 +254,13 @@ impl ByJobs for RivvenRestore {
         decision: &Decision<restore::Step>,
     ) -> Result<(), StepError> {
         let seen = &view.observation;
+        let decision = &with_warnings(
+            ctx,
+            self,
+            &self.spec.inherited_metadata,
+            &self.spec.source,
+            decision,
+        );
         let status = report::restore(self, seen, view.progress, decision, ctx.now());
         ctx.record(Self::KIND, self, status, decision, (seen.recorded, None))
             .await

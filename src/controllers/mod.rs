@@ -10,6 +10,7 @@ mod cluster;
 mod connect;
 mod context;
 mod faults;
+mod isolation;
 mod jobs;
 mod retention;
 mod run;

@@ -12,12 +12,12 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::retention::{Expired, Schedule};
-use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use super::context::{Context, ReconcileError};
 use crate::api::RivvenCluster;
 use crate::execute::StepError;
+use crate::observe::permits::Permits;
 use crate::observe::retention::RetentionTarget;
 
 /// How many clusters are read at once: a page of records may take 20 MiB of memory.
@@ -29,18 +29,15 @@ const PAGES: usize = 100;
 pub(super) struct Retentions {
     /// By its uid.
     schedules: Mutex<HashMap<String, Schedule>>,
-    readers: Semaphore,
-    /// The namespaces that are read. Each takes one reader, so that slow brokers of one team leave the
-    /// other to the rest.
-    teams: Mutex<HashMap<String, Arc<Semaphore>>>,
+    /// Each namespace takes one reader, so that slow brokers of one team leave the other to the rest.
+    readers: Permits,
 }
 
 impl Default for Retentions {
     fn default() -> Self {
         Self {
             schedules: Mutex::default(),
-            readers: Semaphore::new(READERS),
-            teams: Mutex::default(),
+            readers: Permits::new(READERS),
         }
     }
 }
@@ -48,16 +45,6 @@ impl Default for Retentions {
 impl Retentions {
     pub(super) fn forget(&self, uid: &str) {
         drop(self.take(uid));
-    }
-
-    fn team(&self, namespace: &str) -> Arc<Semaphore> {
-        let mut teams = self.teams.lock().unwrap_or_else(PoisonError::into_inner);
-        // Those that nobody reads or waits for.
-        teams.retain(|_, team| Arc::strong_count(team) > 1);
-        let team = teams
-            .entry(namespace.to_owned())
-            .or_insert_with(|| Arc::new(Semaphore::new(1)));
-        Arc::clone(team)
     }
 
     fn take(&self, uid: &str) -> Option<Schedule> {
@@ -162,9 +149,11 @@ async fn weigh(
         let Some(unread) = schedule.unread() else {
             break;
         };
-        let team = ctx.retentions.team(&target.address.namespace);
-        let _turn = team.acquire().await;
-        let _reader = ctx.retentions.readers.acquire().await;
+        let _reader = ctx
+            .retentions
+            .readers
+            .acquire(&target.address.namespace)
+            .await;
         if let Some(page) = ctx.observer.weighed(target, &unread).await? {
             schedule.weigh(unread, &page);
         }

@@ -28,6 +28,7 @@ use tracing::debug;
 
 use super::blind::tell_of_the_blind;
 use super::context::{Context, ReconcileError};
+use super::isolation::isolated;
 use super::triggers::{AclChanges, Cluster, ClusterChanges, Topic, Woken, wake};
 use super::watches::{Scope, Watch, Watches};
 use super::{cluster, connect, jobs, retention, topic, turns};
@@ -144,7 +145,11 @@ impl Start {
             .reconcile_on(woken)
             .reconcile_on(self.acls.clusters())
             .graceful_shutdown_on(self.stopped())
-            .run(cluster::reconcile, cluster::back_off, Arc::clone(&self.ctx));
+            .run(
+                isolated(Kind::Cluster, cluster::reconcile),
+                cluster::back_off,
+                Arc::clone(&self.ctx),
+            );
         drive(controller, heartbeat).boxed()
     }
 
@@ -163,7 +168,7 @@ impl Start {
             .reconcile_on(self.clusters.dependents(changed))
             .graceful_shutdown_on(self.stopped())
             .run(
-                retention::reconcile,
+                isolated(Kind::Cluster, retention::reconcile),
                 cluster::back_off,
                 Arc::clone(&self.ctx),
             );
@@ -215,7 +220,11 @@ impl Start {
             .reconcile_on(self.acls.topics(caches.clone()))
             .reconcile_on(rivals)
             .graceful_shutdown_on(self.stopped())
-            .run(topic::reconcile, topic::back_off, Arc::clone(&self.ctx));
+            .run(
+                isolated(Kind::Topic, topic::reconcile),
+                topic::back_off,
+                Arc::clone(&self.ctx),
+            );
         drive(controller, heartbeat).boxed()
     }
 
@@ -258,7 +267,7 @@ impl Start {
             .reconcile_on(self.clusters.dependents(referring))
             .reconcile_on(woken)
             .graceful_shutdown_on(self.stopped())
-            .run(reconcile, back_off, Arc::clone(&self.ctx));
+            .run(isolated(kind, reconcile), back_off, Arc::clone(&self.ctx));
         drive(controller, heartbeat).boxed()
     }
 

@@ -3,13 +3,13 @@
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
-use rivven_fsm::backup::{Object, Step};
+use rivven_fsm::backup::{Object, Step, Success};
 use serde_json::json;
 
 use super::{Executor, StepError};
 use crate::api::RivvenBackup;
 use crate::names;
-use crate::observe::BackupView;
+use crate::observe::{BackupView, LastBackup};
 
 impl Executor {
     /// Runs one step of a backup. The answer is what was done, for a person.
@@ -24,14 +24,7 @@ impl Executor {
             Step::Delete { .. } => self.may_act().await?,
         }
         match step {
-            Step::Note(success) => {
-                let noted = json!(success).to_string();
-                self.annotate(backup, names::LAST_BACKUP, &noted).await?;
-                Ok(format!(
-                    "noted that all records until {} are saved",
-                    success.until
-                ))
-            }
+            Step::Note(success) => self.note_backup(backup, success, &[]).await,
             Step::Apply(object) => {
                 let (desired, live) = (view.desired.get(object), view.live.get(object));
                 self.write(desired, live, None).await
@@ -48,5 +41,25 @@ impl Executor {
                 Ok(format!("{} {name} deleted", object.kind()))
             }
         }
+    }
+
+    /// Records a success, and the restore points that it reported as protected.
+    pub(crate) async fn note_backup(
+        &self,
+        backup: &mut RivvenBackup,
+        success: &Success,
+        protected: &[String],
+    ) -> Result<String, StepError> {
+        self.may_write()?;
+        let last = LastBackup {
+            success: success.clone(),
+            protected: protected.to_vec(),
+        };
+        self.annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
+            .await?;
+        Ok(format!(
+            "noted that all records until {} are saved",
+            success.until
+        ))
     }
 }

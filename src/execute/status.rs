@@ -18,7 +18,7 @@ const LONGEST: usize = 4096;
 
 /// Kubernetes' form of a time, to the second as it keeps it.
 pub fn kubernetes_time(now: DateTime<Utc>) -> Time {
-    Time(k8s_openapi::jiff::Timestamp::from_second(now.timestamp()).unwrap_or_default())
+    Time(k8s_openapi::jiff::Timestamp::from_second(now.timestamp().max(0)).unwrap_or_default())
 }
 
 /// The conditions to record: those decided, and the one that tells tools what to wait for. Each has

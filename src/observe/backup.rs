@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
+use chrono::{DateTime, NaiveDateTime, SecondsFormat, TimeDelta, Utc};
 use k8s_openapi::api::batch::v1::CronJob;
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::NamespaceResourceScope;
-use kube::{Resource, ResourceExt};
+use kube::{Api, Resource, ResourceExt};
 use rivven_fsm::backup::{self as fsm, Object, Success};
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::schedule;
@@ -21,11 +21,17 @@ use super::attempts::{Attempt, has_ended, is_controlled, of_job, outcome};
 use super::caches::Cache;
 use super::key::identity;
 use super::live::value;
+use super::read_cache::Key;
 use super::{ObserveError, Observer, pod};
 use crate::api::backup::Destination;
 use crate::api::{ClusterRef, RivvenBackup, RivvenBackupSpec};
 use crate::names;
 use crate::render::backup as render;
+
+/// How far the clock of a node may be ahead of the operator's.
+const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
+/// How a restore point is named after its time.
+pub(super) const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// What was seen of a backup, and what the steps that may follow write.
 pub struct BackupView {
@@ -49,12 +55,66 @@ struct Said {
     records: u64,
     bytes: u64,
     gaps: u64,
+    #[serde(default)]
+    protected: Vec<String>,
+}
+
+/// A success, as the annotation [`names::LAST_BACKUP`] has it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LastBackup {
+    #[serde(flatten)]
+    pub(crate) success: Success,
+    /// The restore points with records that the broker has lost, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) protected: Vec<String>,
+}
+
+impl LastBackup {
+    pub(super) fn of(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
+        let noted = backup.annotations().get(names::LAST_BACKUP)?;
+        serde_json::from_str::<Self>(noted).ok()?.checked(now)
+    }
+
+    /// Users can write the annotation and create pods. A success in the future would silence the
+    /// alert for missing backups until then.
+    fn checked(mut self, now: DateTime<Utc>) -> Option<Self> {
+        let Success {
+            until,
+            at,
+            records,
+            bytes,
+            gaps,
+            ..
+        } = self.success;
+        let past = DateTime::UNIX_EPOCH..=now + CLOCK_SKEW;
+        let fits_status = i64::try_from(records.max(bytes).max(gaps)).is_ok();
+        self.protected.retain(|point| point_time(point).is_some());
+        (past.contains(&until) && past.contains(&at) && fits_status).then_some(self)
+    }
+}
+
+/// The restore points whose loss a person has confirmed.
+pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
+    let confirmed = backup.annotations().get(names::CONFIRM_LOSS);
+    let points = confirmed
+        .into_iter()
+        .flat_map(|points| points.split(','))
+        .map(str::trim);
+    points.filter(|point| point_time(point).is_some()).collect()
+}
+
+fn point_time(point: &str) -> Option<DateTime<Utc>> {
+    Some(
+        NaiveDateTime::parse_from_str(point, POINT_NAME)
+            .ok()?
+            .and_utc(),
+    )
 }
 
 /// The pods of a backup, by what became of them.
 #[derive(Default)]
 struct Runs {
-    success: Option<Success>,
+    success: Option<LastBackup>,
     failed: Option<Arc<Pod>>,
     running: Option<Arc<Pod>>,
 }
@@ -66,12 +126,17 @@ impl Observer {
         backup: &RivvenBackup,
         now: DateTime<Utc>,
     ) -> Result<BackupView, ObserveError> {
-        let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
-        let noted: Option<Success> = backup
-            .annotations()
-            .get(names::LAST_BACKUP)
-            .and_then(|noted| serde_json::from_str(noted).ok());
+        Ok(self.backup_with_losses(backup, now).await?.0)
+    }
 
+    /// The same, with the restore points that the last run reported as protected.
+    pub(crate) async fn backup_with_losses(
+        &self,
+        backup: &RivvenBackup,
+        now: DateTime<Utc>,
+    ) -> Result<(BackupView, Vec<String>), ObserveError> {
+        let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
+        let noted = LastBackup::of(backup, now);
         let object = names::backup(name);
         let cron_job = self.caches.cron_jobs.get(namespace, &object);
         let cron_job = cron_job.filter(|live| is_controlled(live.meta(), uid));
@@ -83,7 +148,11 @@ impl Observer {
                 .as_deref()
                 .and_then(|live| live.meta().uid.as_deref()),
         ];
-        let runs = self.runs(namespace, name, &owners, noted.as_ref());
+        let runs = self.runs(namespace, name, &owners, noted.as_ref(), now);
+        let newest = runs.success.as_ref().or(noted.as_ref());
+        let protected = newest
+            .map(|last| last.protected.clone())
+            .unwrap_or_default();
 
         let progress = self.progress(runs.running.as_deref()).await;
         let mut observation = fsm::Observation {
@@ -101,8 +170,8 @@ impl Observer {
             cluster: self.referred(namespace, &ClusterRef::from(&spec.cluster_ref)),
             prerequisites: self.credentials_for(namespace, &spec.destination).await?,
             objects: Vec::new(),
-            noted,
-            unnoted: runs.success,
+            noted: noted.map(|last| last.success),
+            unnoted: runs.success.map(|last| last.success),
             failed: runs.failed.map(|pod| pod::facts(&pod)),
             running: runs.running.map(|pod| pod::facts(&pod)),
             due: None,
@@ -124,7 +193,10 @@ impl Observer {
         };
         let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
         if spec.schedule.is_some() && is_over {
-            desired.insert(Object::CronJob, render::cron_job(&input));
+            desired.insert(
+                Object::CronJob,
+                render::confirming(&input, &confirmed_losses(backup)),
+            );
             let found = self.object(&self.caches.cron_jobs, namespace, &object);
             live.extend(found.await?.map(|found| (Object::CronJob, found)));
         } else if let Some(cron_job) = &cron_job {
@@ -152,13 +224,14 @@ impl Observer {
         let begun = cron_job.as_deref().and_then(noted_since);
         observation.due = begun
             .and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
-        Ok(BackupView {
+        let view = BackupView {
             observation,
             next: after(now),
             progress,
             desired,
             live,
-        })
+        };
+        Ok((view, protected))
     }
 
     /// What stands in the way of any backup of the cluster, and of any restore.
@@ -189,8 +262,31 @@ impl Observer {
         };
         Ok(vec![Prerequisite {
             what: format!("Secret {name}"),
-            present: Some(self.data_of(namespace, name).await?.is_some()),
+            present: Some(self.secret_exists(namespace, name).await?),
         }])
+    }
+
+    async fn secret_exists(&self, namespace: &str, name: &str) -> Result<bool, ObserveError> {
+        let key = Key::shared(namespace, format!("metadata of {name}"));
+        if self.read_cache.get::<()>(&key).is_some() {
+            return Ok(true);
+        }
+        let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
+        let found = api
+            .get_metadata_opt(name)
+            .await
+            .map_err(ObserveError::reading("Secret", namespace, name))?;
+        Ok(found
+            .inspect(|_| self.read_cache.insert(key, (), 0))
+            .is_some())
+    }
+
+    /// Says so if the archive is on the volume of a broker.
+    pub(crate) fn shared_volume(&self, namespace: &str, archive: &Destination) -> Option<String> {
+        let name = archive.claim_name.as_ref()?;
+        let claim = self.caches.claims.get(namespace, name)?;
+        let is_a_brokers = claim.labels().contains_key(names::CLUSTER_UID);
+        is_a_brokers.then(|| format!("claimName: {name} is the volume of a broker"))
     }
 
     /// An object by name: from the cache or, as the watches show only objects with the operator's
@@ -222,7 +318,8 @@ impl Observer {
         namespace: &str,
         name: &str,
         owners: &[Option<&str>],
-        noted: Option<&Success>,
+        noted: Option<&LastBackup>,
+        now: DateTime<Utc>,
     ) -> Runs {
         let is_labelled = |meta: &ObjectMeta| {
             meta.labels
@@ -242,12 +339,14 @@ impl Observer {
             .filter_map(|job| job.meta().uid.as_deref())
             .collect();
         let mut runs = Runs::default();
-        let is_new = |at| noted.is_none_or(|noted| at > noted.at);
+        let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
         for pod in self.attempts(namespace, &jobs) {
             match outcome(&pod) {
                 Attempt::Succeeded(end) => {
-                    let success = success(end);
-                    if is_new(success.at) {
+                    if let Some(success) = success(end)
+                        .checked(now)
+                        .filter(|last| is_new(last.success.at))
+                    {
                         (runs.success, runs.failed) = (Some(success), None);
                     }
                 }
@@ -266,23 +365,23 @@ impl Observer {
 }
 
 /// What a pod that ended well has saved. Of one that does not say, the times are known.
-fn success(end: &ContainerStateTerminated) -> Success {
+fn success(end: &ContainerStateTerminated) -> LastBackup {
     let time = |time: &Option<_>| time.as_ref().map(pod::time).unwrap_or_default();
     let said: Option<Said> = end
         .message
         .as_deref()
         .and_then(|said| serde_json::from_str(said).ok());
-    let until = said
-        .as_ref()
-        .and_then(|said| NaiveDateTime::parse_from_str(&said.point, "%Y%m%dT%H%M%SZ").ok());
-    Success {
-        until: until.map_or_else(|| time(&end.started_at), |until| until.and_utc()),
+    let until = said.as_ref().and_then(|said| point_time(&said.point));
+    let success = Success {
+        until: until.unwrap_or_else(|| time(&end.started_at)),
         at: time(&end.finished_at),
         records: said.as_ref().map_or(0, |said| said.records),
         bytes: said.as_ref().map_or(0, |said| said.bytes),
         gaps: said.as_ref().map_or(0, |said| said.gaps),
         new_gaps: 0,
-    }
+    };
+    let protected = said.map(|said| said.protected).unwrap_or_default();
+    LastBackup { success, protected }
 }
 
 fn noted_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
@@ -301,6 +400,7 @@ fn since(cron_job: Option<&CronJob>, spec: &RivvenBackupSpec, now: DateTime<Utc>
     };
     let noted = cron_job.filter(is_same).and_then(noted_since);
     noted
+        .filter(|since| *since <= now + CLOCK_SKEW)
         .unwrap_or(now)
         .to_rfc3339_opts(SecondsFormat::Secs, true)
 }

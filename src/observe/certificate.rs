@@ -1,18 +1,17 @@
 //! The certificates that Secrets hold for the brokers, compared with what the running brokers trust
 //! and show.
 
-use std::collections::HashMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use k8s_openapi::api::core::v1::Secret;
 use rivven_fsm::cluster::Prerequisite;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::Observer;
 use super::key::ClusterKey;
+use super::read_cache::Key;
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Certificate, Tls, tls};
 use crate::{names, render};
@@ -24,15 +23,8 @@ pub(super) const COUNTS: Duration = Duration::from_secs(50);
 /// A certificate that ends sooner is reported.
 const SOON: TimeDelta = TimeDelta::days(14);
 
-/// By namespace, Secret, and Secret of the clients' authority.
-pub(super) type ReadBefore = HashMap<(String, String, Option<String>), Read>;
-
-/// A certificate that was read.
-#[derive(Clone)]
-pub(super) struct Read {
-    at: Instant,
-    certificate: Arc<Certificate>,
-}
+/// The memory of a private key and its TLS configuration, in bytes.
+const KEY_BYTES: usize = 8192;
 
 /// Why there is no certificate.
 pub(super) enum Lack {
@@ -93,19 +85,13 @@ impl Observer {
         tls: &TlsSpec,
     ) -> Option<Result<Arc<Certificate>, Lack>> {
         let secret = tls.secret(cluster.name)?;
-        let key = (
-            cluster.namespace.to_owned(),
-            secret.clone(),
-            tls.client_ca_secret_name.clone(),
+        let what = format!(
+            "certificate in {secret} and {:?}",
+            tls.client_ca_secret_name
         );
-        let before = self
-            .certificates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-            .cloned();
-        if let Some(read) = before.filter(|read| read.at.elapsed() < COUNTS) {
-            return Some(Ok(read.certificate));
+        let key = Key::shared(cluster.namespace, what);
+        if let Some(certificate) = self.read_cache.newer_than(&key, COUNTS) {
+            return Some(Ok(certificate));
         }
         let read = self
             .read_certificate(
@@ -115,14 +101,9 @@ impl Observer {
             )
             .await;
         if let Ok(certificate) = &read {
-            let read = Read {
-                at: Instant::now(),
-                certificate: Arc::clone(certificate),
-            };
-            self.certificates
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(key, read);
+            // As PEM, parsed, and in the TLS configuration.
+            let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
+            self.read_cache.insert(key, Arc::clone(certificate), bytes);
         }
         Some(read)
     }

@@ -1,15 +1,14 @@
 //! How the operator connects to the brokers of a cluster: with TLS, and as one of their users.
 
-use std::collections::HashMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::certificate::{COUNTS, Lack};
 use super::key::ClusterKey;
+use super::read_cache::Key;
 use super::{Observer, compare};
 use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Tls};
@@ -32,23 +31,15 @@ pub(super) struct Users {
     pub(super) login: Login,
 }
 
-/// By namespace and Secret, and when it was read.
-pub(super) type UsersReadBefore = HashMap<(String, String), (Instant, Arc<Users>)>;
-
 impl Observer {
     /// The users that a Secret holds. It is read again after a while, so that a change of it is
     /// seen.
     pub(super) async fn users(&self, namespace: &str, name: &str) -> Result<Arc<Users>, Lack> {
-        let key = (namespace.to_owned(), name.to_owned());
-        let before = self
-            .users
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-            .cloned();
-        if let Some((_, users)) = before.as_ref().filter(|(at, _)| at.elapsed() < COUNTS) {
-            return Ok(Arc::clone(users));
+        let key = Key::shared(namespace, format!("users in {name}"));
+        if let Some(users) = self.read_cache.newer_than(&key, COUNTS) {
+            return Ok(users);
         }
+        let before = self.read_cache.get::<Arc<Users>>(&key);
         let secret = self.secret(namespace, name).await?;
         let value = |key| {
             text(&secret, key).ok_or_else(|| Lack::Missing(format!("key {key} of Secret {name}")))
@@ -59,17 +50,14 @@ impl Observer {
         );
         // The same login stays the same object: it knows who refused it.
         let known = before
-            .map(|(_, users)| users.login.clone())
+            .map(|users| users.login.clone())
             .filter(|before| *before == login);
         let users = Arc::new(Users {
             hash: compare::hash(&json!(file)),
             login: known.unwrap_or(login),
         });
-        let read = (Instant::now(), Arc::clone(&users));
-        self.users
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, read);
+        self.read_cache
+            .insert(key, Arc::clone(&users), users.login.bytes());
         Ok(users)
     }
 

@@ -53,6 +53,14 @@ pub struct Revision {
 }
 
 impl Revision {
+    /// No schema checks an annotation, and the work of a reconcile grows with these numbers.
+    fn is_within_limits(&self) -> bool {
+        let windows = &self.spec.maintenance_windows;
+        (1..=99).contains(&self.spec.replicas)
+            && windows.len() <= 16
+            && windows.iter().all(|window| window.schedule.len() <= 512)
+    }
+
     /// What the brokers can do, or what is wrong with the annotation.
     pub(super) fn check(&self) -> Result<Capabilities, String> {
         capabilities_of(
@@ -158,8 +166,8 @@ impl History {
             serde_json::from_str(text).ok()
         }
         Self {
-            accepted: read(set, names::ACCEPTED_SPEC),
-            proven: read(set, names::PROVEN_SPEC),
+            accepted: read(set, names::ACCEPTED_SPEC).filter(Revision::is_within_limits),
+            proven: read(set, names::PROVEN_SPEC).filter(Revision::is_within_limits),
             halt: read(set, names::HALTED),
             // The API server leaves out what is empty: there is a template, and nothing is noted on
             // it.

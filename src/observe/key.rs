@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::read_cache::Key;
 use crate::api::{RivvenCluster, RivvenConnect};
 
 /// A cluster, by what tells it from all others.
@@ -27,6 +28,10 @@ pub(super) struct ConnectKey<'a> {
 }
 
 impl<'a> ClusterKey<'a> {
+    pub(super) fn cache_key(self, what: impl Into<String>) -> Key {
+        Key::owned(self.namespace, self.uid, what)
+    }
+
     pub(super) fn of(cluster: &'a RivvenCluster) -> Self {
         let [namespace, name, uid] = identity(&cluster.metadata);
         Self {
@@ -38,6 +43,10 @@ impl<'a> ClusterKey<'a> {
 }
 
 impl<'a> ConnectKey<'a> {
+    pub(super) fn cache_key(self, what: impl Into<String>) -> Key {
+        Key::owned(self.namespace, self.uid, what)
+    }
+
     pub(super) fn of(connect: &'a RivvenConnect) -> Self {
         let [namespace, name, uid] = identity(&connect.metadata);
         Self {

@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::api::DynamicObject;
@@ -12,13 +11,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::key::ClusterKey;
-use super::{ObserveError, Observer, Remembered, compare, credentials, pod};
+use super::read_cache::memory_of;
+use super::{ObserveError, Observer, compare, credentials, pod};
 use crate::broker::{Login, Token};
 use crate::names;
 
-/// How long an object counts that was read by name. Then it is read again, so that a Secret that
-/// was deleted is made anew.
-pub(super) const COUNTS: Duration = Duration::from_mins(5);
+/// How many bytes of token and login are kept for when their Secret is deleted. The operator writes
+/// far fewer.
+const LARGEST_KEYS: usize = 4096;
 
 /// What the operator's own Secret of a cluster holds.
 #[derive(Clone)]
@@ -30,6 +30,12 @@ pub(super) struct Keys {
     /// The Secret as it was read. Shared, as there may be thousands of topics that look at the
     /// token.
     pub(super) live: Arc<Value>,
+}
+
+impl Keys {
+    fn bytes(&self) -> usize {
+        self.token.text().len() + self.login.as_ref().map_or(0, Login::bytes)
+    }
 }
 
 /// The operator's own Secret of a cluster: how it stands to what is wanted, and what it holds.
@@ -156,11 +162,11 @@ impl Observer {
         if self.trusts {
             return self.supposed_secret(cluster);
         }
-        let key = (cluster.uid.to_owned(), names::auth_secret(cluster.name));
-        if let Some(seen) = self.remembered(&key) {
+        let key = cluster.cache_key(names::auth_secret(cluster.name));
+        if let Some(keys) = self.read_cache.get::<Keys>(&key) {
             return OwnSecret {
                 presence: Presence::Current,
-                keys: seen.keys,
+                keys: Some(keys),
             };
         }
         let secret = match self.live(cluster, Object::AuthSecret).await {
@@ -180,18 +186,13 @@ impl Observer {
                 );
                 OwnSecret::without_keys(Presence::Unknown { why })
             }
-            (Presence::Current, keys) => {
-                self.keep(cluster, keys.as_ref());
-                self.remember(
-                    key,
-                    Remembered {
-                        keys: keys.clone(),
-                        ..Remembered::now()
-                    },
-                );
+            (Presence::Current, Some(keys)) => {
+                self.keep(cluster, &keys);
+                self.read_cache
+                    .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
                 OwnSecret {
                     presence: Presence::Current,
-                    keys,
+                    keys: Some(keys),
                 }
             }
             (other, _) => OwnSecret::without_keys(other),
@@ -218,13 +219,22 @@ impl Observer {
 
     /// Keeps what the Secret of a cluster holds, for when somebody deletes it. That of clusters
     /// which are gone is forgotten.
-    fn keep(&self, cluster: ClusterKey<'_>, keys: Option<&Keys>) {
+    fn keep(&self, cluster: ClusterKey<'_>, keys: &Keys) {
         let clusters = self.caches.clusters.select_all(|_| true);
         let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
         let uids: HashSet<&str> = uids.collect();
         let mut last = self.last_keys();
         last.retain(|uid, _| uids.contains(uid.as_str()));
-        last.extend(keys.map(|keys| (cluster.uid.to_owned(), keys.clone())));
+        if keys.bytes() <= LARGEST_KEYS {
+            let live = Arc::default();
+            last.insert(
+                cluster.uid.to_owned(),
+                Keys {
+                    live,
+                    ..keys.clone()
+                },
+            );
+        }
     }
 
     fn last_keys(&self) -> MutexGuard<'_, HashMap<String, Keys>> {
@@ -246,41 +256,17 @@ impl Observer {
         Ok(found.map(|claim| pod::claim(&claim, cluster.uid)))
     }
 
-    pub(super) fn remembered(&self, key: &(String, String)) -> Option<Remembered> {
-        let secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        secrets
-            .get(key)
-            .filter(|seen| seen.at.elapsed() < COUNTS)
-            .cloned()
-    }
-
-    pub(super) fn remember(&self, key: (String, String), seen: Remembered) {
-        let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        secrets.retain(|_, seen| seen.at.elapsed() < COUNTS);
-        secrets.insert(key, seen);
-    }
-
     /// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
     /// namespace share are read again.
     pub fn forget_secrets(&self, namespace: &str, uid: &str) {
-        let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        secrets.retain(|(of, _), _| of != uid);
-        drop(secrets);
+        self.forget_owner(uid);
         self.last_keys().remove(uid);
-        let mut certificates = self
-            .certificates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        certificates.retain(|(of, ..), _| of != namespace);
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
-        users.retain(|(of, _), _| of != namespace);
+        self.read_cache.remove_shared(namespace);
     }
 
-    pub(super) fn forget(&self, key: &(String, String)) {
-        self.secrets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(key);
+    /// Forgets what was read for this object alone.
+    pub(crate) fn forget_owner(&self, uid: &str) {
+        self.read_cache.remove_owned(uid);
     }
 }
 
@@ -411,10 +397,7 @@ mod tests {
         };
         assert!(observer.users("ns", "logins").await.is_ok());
         assert!(observer.auth_secret(cluster).await.keys.is_some());
-        let held = || {
-            let users = observer.users.lock().unwrap().len();
-            users + observer.secrets.lock().unwrap().len()
-        };
+        let held = || observer.read_cache.len();
         assert_eq!(held(), 2);
         observer.forget_secrets("ns", "u");
         assert_eq!(held(), 0);

@@ -23,7 +23,9 @@ mod monitor;
 pub mod moves;
 pub mod ours;
 pub mod packed;
+pub(crate) mod permits;
 pub mod pod;
+mod read_cache;
 mod redact;
 mod refusals;
 mod restore;
@@ -33,15 +35,14 @@ mod unseen;
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use tokio::time::Instant;
 
 pub use backup::BackupView;
+pub(crate) use backup::{LastBackup, confirmed_losses};
 pub use caches::{Cache, Caches};
 pub use cluster::ClusterView;
 pub use connect::{ConnectView, Reading, WorkerSecret};
@@ -54,39 +55,9 @@ pub use topic::{TopicView, serves};
 
 use crate::api::Allowed;
 use crate::broker::Brokers;
-use crate::render::connect::translate::SecretData;
+use permits::Permits;
 
 pub use refusals::Refusals;
-
-/// What was read by name: no watch shows Secrets, nor a kind that is not Kubernetes' own. An idle
-/// operator that read them at each reconcile would not be silent.
-#[derive(Clone)]
-struct Remembered {
-    at: Instant,
-    /// What the operator's own Secret of a cluster holds.
-    keys: Option<live::Keys>,
-    /// The content of a Secret that was read for a connector.
-    data: Option<Arc<SecretData>>,
-    /// The Secret of a worker as it was read.
-    worker: Option<Arc<Value>>,
-}
-
-impl Remembered {
-    /// Seen now.
-    fn now() -> Self {
-        Self {
-            at: Instant::now(),
-            keys: None,
-            data: None,
-            worker: None,
-        }
-    }
-}
-
-/// The hashes of what is not watched, and when it was read: of each `ConfigMap` that a spec names,
-/// by namespace and name, and of each cluster's `ServiceMonitor`, by the cluster's uid and its
-/// kind.
-type Contents = HashMap<(String, String), (Instant, String)>;
 
 /// Reads Kubernetes and the brokers. Clones share what they remember.
 #[derive(Clone)]
@@ -95,12 +66,13 @@ pub struct Observer {
     caches: Caches,
     brokers: Brokers,
     domain: String,
-    secrets: Arc<Mutex<HashMap<(String, String), Remembered>>>,
+    read_cache: read_cache::ReadCache,
+    /// For connects that read a Secret, hold large Secrets, or match many patterns.
+    secret_reads: Arc<Permits>,
+    large_secrets: Arc<Permits>,
+    matching: Arc<Permits>,
     /// What the operator's own Secret of each cluster held when it was last read, by the uid.
     last_keys: Arc<Mutex<HashMap<String, live::Keys>>>,
-    certificates: Arc<Mutex<certificate::ReadBefore>>,
-    users: Arc<Mutex<credentials::UsersReadBefore>>,
-    contents: Arc<Mutex<Contents>>,
     acls: Arc<Mutex<acls::Gathered>>,
     refusals: Refusals,
     missed: explained::Missed,
@@ -121,11 +93,11 @@ impl Observer {
             caches,
             brokers,
             domain,
-            secrets: Arc::default(),
+            read_cache: read_cache::ReadCache::default(),
+            secret_reads: Arc::new(Permits::new(4)),
+            large_secrets: Arc::new(Permits::new(2)),
+            matching: Arc::new(Permits::new(1)),
             last_keys: Arc::default(),
-            certificates: Arc::default(),
-            users: Arc::default(),
-            contents: Arc::default(),
             acls: Arc::default(),
             refusals: Refusals::default(),
             missed: explained::Missed::default(),
@@ -200,8 +172,9 @@ impl Observer {
         &self.caches
     }
 
-    fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    /// What specs may ask for.
+    pub(crate) fn allowed(&self) -> &Allowed {
+        &self.allowed
     }
 
     /// What the API server and brokers refused.

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::key::ClusterKey;
-use super::live::{COUNTS, ownership};
+use super::live::ownership;
 use super::{ObserveError, Observer, compare};
 use crate::names;
 
@@ -23,12 +22,9 @@ impl Observer {
         if desired.is_empty() {
             return None;
         }
-        let key = (
-            cluster.uid.to_owned(),
-            Object::ServiceMonitor.kind().to_owned(),
-        );
+        let key = cluster.cache_key(Object::ServiceMonitor.kind());
         let Some(wanted) = desired.get(&Object::ServiceMonitor) else {
-            self.contents().remove(&key);
+            self.read_cache.remove(&key);
             let found = self
                 .left_monitor(cluster, desired.get_mut(&Object::ConfigMap))
                 .await?;
@@ -39,11 +35,7 @@ impl Observer {
             return Some((Presence::Surplus { uid }, Some(found)));
         };
         let hash = compare::hash(wanted);
-        if self
-            .contents()
-            .get(&key)
-            .is_some_and(|(at, seen)| at.elapsed() < COUNTS && *seen == hash)
-        {
+        if self.read_cache.get::<String>(&key).as_ref() == Some(&hash) {
             return Some((Presence::Current, None));
         }
         let found = match self.live(cluster, Object::ServiceMonitor).await {
@@ -59,7 +51,7 @@ impl Observer {
         };
         let presence = self.presence(wanted, found.as_ref(), cluster.uid);
         if presence == Presence::Current {
-            self.contents().insert(key, (Instant::now(), hash));
+            self.read_cache.insert(key, hash, 0);
         }
         Some((presence, found))
     }

@@ -178,6 +178,7 @@ fn owners(ours: &Value, live: &Value) -> Vec<Value> {
 
 fn share_spec(object: &mut Value, live: &Value) {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
+    let had_ranges = live["metadata"]["annotations"][names::SOURCE_RANGES].is_string();
     let Some(live) = live["spec"].as_object() else {
         return;
     };
@@ -191,8 +192,9 @@ fn share_spec(object: &mut Value, live: &Value) {
             .is_some_and(|wanted| live.get("type") != Some(wanted));
     for (field, value) in live {
         let is_apart = kind == "StatefulSet" && APART.contains(&field.as_str());
-        let is_ours =
-            spec.contains_key(field) || AT_TIMES.contains(&(kind.as_str(), field.as_str()));
+        let is_ours = spec.contains_key(field)
+            || AT_TIMES.contains(&(kind.as_str(), field.as_str()))
+            || (had_ranges && field == "loadBalancerSourceRanges");
         if is_apart || !(is_ours || changes_type) {
             spec.insert(field.clone(), value.clone());
         }

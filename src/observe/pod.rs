@@ -201,7 +201,8 @@ pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
         uid: set.uid().unwrap_or_default(),
         replicas: spec
             .and_then(|spec| spec.replicas?.try_into().ok())
-            .unwrap_or(0),
+            .unwrap_or(0)
+            .min(names::MOST_ORDINALS),
         update_revision: revision.filter(|revision| caught_up && !revision.is_empty()),
         claim_bytes: template.and_then(requested).unwrap_or(0),
         proven: false,

@@ -243,6 +243,13 @@ impl Observer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// What the spec in force asks for although this installation does not allow it.
+    pub(crate) fn not_allowed_in_force(&self, cluster: &RivvenCluster) -> Vec<String> {
+        let spec = self.in_force(ClusterKey::of(cluster));
+        spec.map(|spec| self.allowed.refused_of_cluster(&spec))
+            .unwrap_or_default()
+    }
+
     /// The spec that is in force.
     fn in_force(&self, cluster: ClusterKey<'_>) -> Option<RivvenClusterSpec> {
         let set = self.cached(cluster, Object::StatefulSet).ok()??;

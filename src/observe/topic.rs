@@ -240,7 +240,7 @@ impl Observer {
                 fsm::Cluster::Ready {
                     uid: cluster.uid().unwrap_or_default(),
                     replicates: able.partition_metadata,
-                    brokers: status.ready_replicas.unwrap_or(0),
+                    brokers: status.ready_replicas.unwrap_or(0).min(names::MOST_ORDINALS),
                 }
             }
             status => not_ready(
@@ -269,7 +269,9 @@ impl Observer {
                 pod::incarnation(&pod)?.to_owned(),
             ))
         };
-        let running: Vec<(BrokerAddress, String)> = (0..brokers).filter_map(running).collect();
+        let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MOST_ORDINALS))
+            .filter_map(running)
+            .collect();
         let member =
             |url: &str| names::ordinal_at(cluster.name, cluster.namespace, url, &self.domain);
         let token = keys.map(|keys| &keys.token);

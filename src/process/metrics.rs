@@ -77,6 +77,8 @@ labels! {
         Timeout => "timeout",
         /// The operator itself.
         Internal => "internal",
+        /// The reconcile panicked.
+        Panic => "panic",
     }
 }
 

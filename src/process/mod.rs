@@ -19,6 +19,7 @@ pub mod lease;
 pub mod logging;
 pub mod metrics;
 pub mod objects;
+pub mod panics;
 pub mod probe;
 pub mod server;
 pub mod shutdown;

@@ -65,6 +65,8 @@ impl Run<'_> {
         let arguments: Vec<String> = [self.command.to_owned()]
             .into_iter()
             .chain(given.flatten())
+            // The kubelet would replace `$(KEY)` by the value of that key in the Secret.
+            .map(|argument| argument.replace('$', "$$"))
             .collect();
         let mut container = json!({
             "name": names::CONTAINER,

@@ -82,6 +82,17 @@ pub fn cron_job(input: &Input<'_>) -> Value {
     })
 }
 
+/// The CronJob, whose runs confirm the loss of these restore points.
+pub(crate) fn confirming(input: &Input<'_>, points: &[&str]) -> Value {
+    let mut cron_job = cron_job(input);
+    let env = cron_job.pointer_mut("/spec/jobTemplate/spec/template/spec/containers/0/env");
+    if let Some(Value::Array(env)) = env.filter(|_| !points.is_empty()) {
+        // Not as an option: an older image, which does not know it, would refuse to run.
+        env.push(json!({ "name": "RIVVEN_BACKUP_CONFIRM_LOSS", "value": points.join(",") }));
+    }
+    cron_job
+}
+
 fn job_spec(input: &Input<'_>) -> Value {
     let spec = input.spec;
     let broker = names::client_service(&spec.cluster_ref.name);

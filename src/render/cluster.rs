@@ -230,7 +230,7 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
     );
     let mut metadata = metadata(input, &names::external_service(input.name, ordinal));
     annotate(&mut metadata, &access.annotations);
-    json!({
+    let mut service = json!({
         "apiVersion": "v1",
         "kind": "Service",
         "metadata": metadata,
@@ -240,7 +240,12 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
             "selector": selector,
             "ports": [port("client", names::CLIENT_PORT)],
         },
-    })
+    });
+    if !access.load_balancer_source_ranges.is_empty() {
+        service["metadata"]["annotations"][names::SOURCE_RANGES] = json!("spec");
+        service["spec"]["loadBalancerSourceRanges"] = json!(access.load_balancer_source_ranges);
+    }
+    service
 }
 
 /// By the port's number: its name says whether metrics are scraped.

@@ -172,7 +172,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
             Alert {
                 name: "RivvenBackupFailed",
                 severity: "warning",
-                expr: r#"max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing"}) == 1"#,
+                expr: r#"max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1"#,
                 wait: "15m",
                 summary: "Backup {{ $labels.namespace }}/{{ $labels.name }} fails or cannot be made: {{ $labels.reason }}",
                 description: "The newest records are not saved. Its status says why.",
@@ -202,7 +202,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
             Alert {
                 name: "RivvenBackupGaps",
                 severity: "critical",
-                expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="RecordsMissing"}) == 1"#,
+                expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"}) == 1"#,
                 wait: "0m",
                 summary: "Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the broker has lost",
                 description: "The others are saved. See what the broker went through since the backup before.",

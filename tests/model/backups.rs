@@ -345,3 +345,65 @@ async fn a_foreign_cron_job_of_the_name_stays_as_it_is() {
     assert!(!writes.any(|entry| entry.to_string().contains("cronjobs")));
     assert_eq!(there(&world, "cronjobs.batch"), foreign);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_success_in_the_future_does_not_count() {
+    let world = begun(
+        &json!({ "schedule": "0 3 * * *", "timeZone": "Asia/Tokyo" }),
+        saved(12, 0),
+    )
+    .await;
+    for time in ["+262142-12-31T23:59:59Z", "2999-01-01T00:00:00Z"] {
+        let forged = json!({ "until": time, "at": time, "records": 0, "bytes": 0, "gaps": 0 });
+        world.annotate(
+            BACKUPS,
+            "b",
+            "rivven.io/last-backup",
+            Some(&forged.to_string()),
+        );
+        world.settle().await.unwrap();
+        assert_eq!(status(&world)["recoverableUntil"], "2020-01-01T02:00:00Z");
+    }
+    let forged = json!({ "point": "29990101T000000Z", "records": 0, "bytes": 0, "gaps": 0 });
+    backups_end(&world, Behaviour::EndsWith(0, forged.to_string()));
+    run(&world, "rivven-backup-b-1").await;
+    assert_eq!(status(&world)["records"], 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_protected_restore_point_is_reported_until_its_loss_is_confirmed() {
+    const POINT: &str = "20191231T020000Z";
+    let said = json!({ "point": "20200101T020000Z", "records": 0, "bytes": 0, "gaps": 0, "protected": [POINT] });
+    let world = begun(
+        &json!({ "schedule": "0 3 * * *" }),
+        Behaviour::EndsWith(0, said.to_string()),
+    )
+    .await;
+    world
+        .sim
+        .delete("jobs.batch", "default", NAME, &json!({}))
+        .unwrap();
+    world.settle().await.unwrap();
+    is(&world, "Degraded", "RecordsGone");
+    assert!(
+        status(&world)["message"]
+            .as_str()
+            .unwrap()
+            .ends_with(&format!("rivven.io/confirm-loss={POINT}"))
+    );
+
+    world.annotate(
+        BACKUPS,
+        "b",
+        "rivven.io/confirm-loss",
+        Some(&format!("$(KEY), {POINT}")),
+    );
+    world.settle().await.unwrap();
+    is(&world, "Ready", "AsWanted");
+    let cron_job = there(&world, "cronjobs.batch").unwrap();
+    let variable = cron_job.pointer("/spec/jobTemplate/spec/template/spec/containers/0/env/1");
+    assert_eq!(
+        variable,
+        Some(&json!({ "name": "RIVVEN_BACKUP_CONFIRM_LOSS", "value": POINT }))
+    );
+}

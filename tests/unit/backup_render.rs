@@ -55,3 +55,16 @@ fn only_what_users_write_of_a_backup_makes_it_another_one() {
     other["destination"]["url"] = json!("s3://archive/b");
     assert_ne!(source(other), source(least));
 }
+
+#[test]
+fn the_kubelet_expands_no_variable_in_a_url() {
+    let archive = json!({ "url": "s3://b/$(word)/$$(word)", "secretName": "other" });
+    let job = rendered(
+        json!({ "clusterRef": { "name": "x" }, "destination": archive }),
+        job,
+    );
+    assert_eq!(
+        job["spec"]["template"]["spec"]["containers"][0]["args"][4],
+        "s3://b/$$(word)/$$$$(word)"
+    );
+}

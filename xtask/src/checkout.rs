@@ -21,6 +21,8 @@ const PROFILE: &str = "local";
 /// other features.
 static BUILT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
+static RELEASED: OnceLock<PathBuf> = OnceLock::new();
+
 fn is_built(name: &str) -> bool {
     BUILT
         .lock()
@@ -64,6 +66,9 @@ pub(crate) fn built(name: &str) -> Result<PathBuf> {
 
 /// Where [`build`] puts it.
 pub(crate) fn path(name: &str) -> PathBuf {
+    if let Some(released) = RELEASED.get().filter(|released| released.ends_with(name)) {
+        return released.clone();
+    }
     paths::root()
         .join("target")
         .join(TARGET)
@@ -92,6 +97,14 @@ pub(crate) fn released() -> Result<PathBuf> {
         .join("target")
         .join(TARGET)
         .join("release/rivven-operator"))
+}
+
+/// Builds the released operator, and lets [`path`] lead to it from now on.
+pub(crate) fn use_released() -> Result<()> {
+    let operator = released()?;
+    println!("the release build has {} bytes", operator.metadata()?.len());
+    RELEASED.get_or_init(|| operator);
+    Ok(())
 }
 
 /// A test program.

@@ -12,6 +12,8 @@ use crate::{checkout, paths};
 /// the part that their names have in common.
 const RANDOM: &[(&str, &str, &str, &str)] = &[
     ("fsm", "rivven-fsm", "all", "properties::"),
+    ("fsm", "rivven-fsm", "all", "input::"),
+    ("", "rivven-operator", "model", "extreme_values::"),
     ("", "rivven-operator", "unit", "comes_through"),
     ("", "rivven-operator", "unit", "in_any_weather"),
     (

@@ -51,6 +51,9 @@ enum Chore {
     E2e {
         /// Only the tests whose name contains one of these: a file, as `rollout::`, or a test.
         names: Vec<String>,
+        /// With the release build of the operator, which takes minutes to compile.
+        #[arg(long)]
+        release: bool,
     },
     /// Many topics on a local Kubernetes that stays up: how fast they are made, and that they are
     /// silent then.
@@ -110,7 +113,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Demo => demo::run(),
         Chore::Test { only } => test::run(only.as_deref()),
         Chore::Fuzz { minutes } => fuzz::run(minutes),
-        Chore::E2e { names } => test::end_to_end::run(&names),
+        Chore::E2e { names, release } => test::end_to_end::run(&names, release),
         Chore::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Chore::Oldest => test::oldest(),
         Chore::Up { name } => {

@@ -16,6 +16,7 @@ mod bucket;
 mod cut;
 mod documents;
 mod files;
+mod losses;
 mod made;
 mod others;
 mod released;

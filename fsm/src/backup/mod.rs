@@ -3,9 +3,11 @@
 
 pub mod decide;
 pub mod guards;
+mod losses;
 pub mod observation;
 mod step;
 
 pub use decide::{LATEST_START, decide, step_failed};
+pub use losses::report_losses;
 pub use observation::*;
 pub use step::Step;

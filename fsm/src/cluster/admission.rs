@@ -297,7 +297,7 @@ fn version_skip(c: &Candidate) -> Option<String> {
         let ([major, minor, _], [to_major, to_minor, _]) =
             (version_key(&now.version)?, version_key(&requested.version)?);
         let skips = match to_major.checked_sub(major)? {
-            0 => to_minor > minor + 1,
+            0 => to_minor > minor.saturating_add(1),
             1 => to_minor > 0,
             _ => true,
         };

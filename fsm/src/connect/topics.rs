@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::RejectedRequest;
+use crate::pattern::matches;
 use crate::reason::{Cause, Reason};
 
 /// A topic that a connector needs and that is created for it.
@@ -102,19 +103,20 @@ impl TopicRules<'_> {
 
     /// The topics that a sink reads, by names and patterns.
     pub fn read(&self, wanted: &[String]) -> Result<Vec<String>, Cause> {
-        let mut read = BTreeSet::new();
-        for wanted in wanted {
-            if wanted.contains('*') {
-                read.extend(
-                    self.exist
-                        .iter()
-                        .filter(|topic| matches(wanted, topic))
-                        .cloned(),
-                );
-            } else {
-                self.check(wanted)?;
-                read.insert(wanted.clone());
-            }
+        let is_matched = |topic: &&String| wanted.iter().any(|pattern| matches(pattern, topic));
+        self.read_matched(wanted, self.exist.iter().filter(is_matched).cloned())
+    }
+
+    /// As [`Self::read`], for a caller that has matched the patterns already.
+    pub fn read_matched(
+        &self,
+        wanted: &[String],
+        matched: impl IntoIterator<Item = String>,
+    ) -> Result<Vec<String>, Cause> {
+        let mut read: BTreeSet<String> = matched.into_iter().collect();
+        for name in wanted.iter().filter(|wanted| !wanted.contains('*')) {
+            self.check(name)?;
+            read.insert(name.clone());
         }
         if read.is_empty() {
             return Err(Cause {
@@ -124,18 +126,6 @@ impl TopicRules<'_> {
         }
         Ok(read.into_iter().collect())
     }
-}
-
-/// Whether the name matches the pattern, in which `*` stands for any characters.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else {
-        return pattern == name;
-    };
-    name.strip_prefix(first).is_some_and(|tail| {
-        (0..=tail.len())
-            .filter(|at| tail.is_char_boundary(*at))
-            .any(|at| matches(rest, &tail[at..]))
-    })
 }
 
 #[cfg(test)]

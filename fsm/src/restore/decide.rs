@@ -60,7 +60,7 @@ fn finished(observed: &Observation, done: &Outcome) -> Decision<Step> {
         headers_lost,
         ..
     } = done;
-    let message = if written + there == 0 {
+    let message = if (*written, *there) == (0, 0) {
         // Its pod is the only one that knows the numbers.
         "the restore has ended well and told of no records: the backup holds none, or its pod was deleted before it was read".to_owned()
     } else if done.dry_run {

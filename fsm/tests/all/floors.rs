@@ -10,6 +10,8 @@ const FLOORS: &[&str] = &[
     "phase",
     "guard",
     "decision",
+    "warning",
+    "pattern",
     "schedule",
     "window",
     // What was observed.
@@ -84,6 +86,7 @@ const FLOORS: &[&str] = &[
     "backup/step",
     "backup/guards",
     "backup/decide",
+    "backup/losses",
     "backup",
     "restore/observation",
     "restore/step",

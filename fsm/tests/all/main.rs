@@ -16,6 +16,7 @@ mod floors;
 mod free_disk;
 mod golden;
 mod guards;
+mod input;
 mod liveness;
 mod placement;
 mod planners;

@@ -92,10 +92,8 @@ impl Observer {
         let presence = match secret.keys {
             Some(keys) if is_there && (keys.login != compared.login || is_drifted(&keys)) => {
                 // It is about to be written, and what is remembered of it will be outdated.
-                self.forget(&(
-                    stored.key.uid.to_owned(),
-                    names::auth_secret(stored.key.name),
-                ));
+                self.read_cache
+                    .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
                 compared
                     .live
                     .insert(Object::AuthSecret, keys.live.as_ref().clone());

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::Prerequisite;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::Certificate;
@@ -15,7 +14,7 @@ use crate::names;
 use crate::observe::certificate::{Lack, Verdict};
 use crate::observe::credentials::Users;
 use crate::observe::key::ClusterKey;
-use crate::observe::live::COUNTS;
+use crate::observe::read_cache::Key;
 use crate::observe::{ObserveError, Observer, compare};
 
 type ReadCertificate = Result<Arc<Certificate>, Lack>;
@@ -64,12 +63,8 @@ impl Observer {
     /// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
     /// read counts for some minutes.
     async fn rules(&self, namespace: &str, name: &str) -> Result<Option<String>, ObserveError> {
-        let key = (namespace.to_owned(), name.to_owned());
-        let seen = self
-            .contents()
-            .get(&key)
-            .filter(|(at, _)| at.elapsed() < COUNTS)
-            .map(|(_, hash)| hash.clone());
+        let key = Key::shared(namespace, format!("ConfigMap {name}"));
+        let seen = self.read_cache.get::<String>(&key);
         if seen.is_some() {
             return Ok(seen);
         }
@@ -77,9 +72,7 @@ impl Observer {
             return Ok(None);
         };
         let hash = compare::hash(&json!([map.data, map.binary_data]));
-        let mut contents = self.contents();
-        contents.retain(|_, (at, _)| at.elapsed() < COUNTS);
-        contents.insert(key, (Instant::now(), hash.clone()));
+        self.read_cache.insert(key, hash.clone(), 0);
         Ok(Some(hash))
     }
 }
@@ -174,6 +167,7 @@ mod tests {
     use super::*;
     use crate::broker::{Access, Brokers};
     use crate::observe::Caches;
+    use crate::observe::read_cache::MAX_AGE;
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_seen_in_time_and_what_is_away_changes_nothing() {
@@ -218,11 +212,11 @@ mod tests {
         assert_eq!(first.len(), 1);
         *content.lock().unwrap() = Some("b");
         assert_eq!(rules(None).await, first, "read a moment ago");
-        tokio::time::advance(COUNTS).await;
+        tokio::time::advance(MAX_AGE).await;
         let second = rules(None).await;
         assert_ne!(second, first);
         *content.lock().unwrap() = None;
-        tokio::time::advance(COUNTS).await;
+        tokio::time::advance(MAX_AGE).await;
         let live = |name: &str| {
             let annotations = json!({ names::RULES: second["rules"] });
             let volumes = json!([{ "name": "rbac", "configMap": { "name": name } }]);

@@ -1,10 +1,11 @@
-//! Which connectors can run, and as what: no await.
+//! Which connectors can run, and as what. Other tasks get the thread after each connector.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_fsm::connect::{Connector, TopicRules, Topics};
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Reason};
+use tokio::task::yield_now;
 
 use super::secrets::Secrets;
 use super::topics::{asked, check_name, missing_topics, read_by, rules};
@@ -17,10 +18,10 @@ use crate::render::connect::translate::{self, Translated};
 impl Observer {
     /// The connectors that can run, as the worker takes them. The view is told why the others
     /// cannot, which topics are read, and which are to be made.
-    pub(super) fn runnable(
+    pub(super) async fn runnable(
         &self,
         connect: &RivvenConnect,
-        topics: &BTreeSet<String>,
+        (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
         secrets: &Secrets,
         view: &mut ConnectView,
     ) -> BTreeMap<Connector, Translated> {
@@ -46,10 +47,14 @@ impl Observer {
                 .iter()
                 .any(|w| w.completed && w.id == *id)
         };
-        let (translated, refused) = translated(connect, &rules, secrets, completed);
-        let reads = |sink: &SinkConnector| Some((sink_id(sink), read_by(sink, &rules).ok()?));
-        view.reads = connect.spec.sinks.iter().filter_map(reads).collect();
-
+        let (translated, refused) = translated(
+            connect,
+            (&rules, matched),
+            secrets,
+            completed,
+            &mut view.reads,
+        )
+        .await;
         let runs = |id: &Connector| translated.contains_key(id);
         let waits = |id: &Connector| {
             refused
@@ -71,11 +76,12 @@ impl Observer {
 }
 
 /// Each enabled connector that has not completed as the worker takes it, or why it is not run.
-fn translated(
+async fn translated(
     connect: &RivvenConnect,
-    rules: &TopicRules<'_>,
+    (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
     secrets: &Secrets,
     completed: impl Fn(&Connector) -> bool,
+    reads: &mut BTreeMap<Connector, Vec<String>>,
 ) -> (BTreeMap<Connector, Translated>, BTreeMap<Connector, Cause>) {
     let spec = &connect.spec;
     let secret = |name: Option<&String>| match name {
@@ -98,31 +104,30 @@ fn translated(
             secret(source.config_secret_ref.as_ref())?,
         )
     };
-    let sink = |sink: &SinkConnector| {
-        let read = read_by(sink, rules)?;
+    let mut sink = |sink: &SinkConnector| {
+        let read = reads
+            .entry(sink_id(sink))
+            .or_insert(read_by(sink, rules, matched)?);
         translate::sink(
             sink,
             &spec.image,
-            &read,
+            read,
             secret(sink.config_secret_ref.as_ref())?,
         )
     };
-    let sources = spec
-        .sources
-        .iter()
-        .filter(|s| s.enabled)
-        .map(|s| (source_id(s), source(s)));
-    let sinks = spec
-        .sinks
-        .iter()
-        .filter(|s| s.enabled)
-        .map(|s| (sink_id(s), sink(s)));
     let (mut translated, mut refused) = (BTreeMap::new(), BTreeMap::new());
-    for (id, outcome) in sources.chain(sinks).filter(|(id, _)| !completed(id)) {
-        match outcome {
-            Ok(entry) => drop(translated.insert(id, entry)),
-            Err(refusal) => drop(refused.insert(id, refusal)),
-        }
+    let mut add = |id, outcome| match outcome {
+        _ if completed(&id) => {}
+        Ok(entry) => drop(translated.insert(id, entry)),
+        Err(refusal) => drop(refused.insert(id, refusal)),
+    };
+    for connector in spec.sources.iter().filter(|source| source.enabled) {
+        yield_now().await;
+        add(source_id(connector), source(connector));
+    }
+    for connector in spec.sinks.iter().filter(|sink| sink.enabled) {
+        yield_now().await;
+        add(sink_id(connector), sink(connector));
     }
     (translated, refused)
 }

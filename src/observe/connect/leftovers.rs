@@ -41,7 +41,7 @@ impl Observer {
         }
         let monitored = metrics.enabled && metrics.service_monitor;
         if !monitored && noted.contains(&Object::ServiceMonitor) {
-            self.forget(&monitor_key(connect));
+            self.read_cache.remove(&monitor_key(connect));
             let live = self.read_object(connect, Object::ServiceMonitor).await?;
             found.extend(live.map(|live| (Object::ServiceMonitor, live)));
         }

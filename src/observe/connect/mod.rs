@@ -3,6 +3,7 @@
 
 mod connectors;
 mod leftovers;
+mod matching;
 mod objects;
 mod secrets;
 mod topics;
@@ -18,6 +19,7 @@ use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
 use rivven_fsm::topic::Cluster;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::task::yield_now;
 
 pub use self::objects::Reading;
 pub use self::view::{ConnectView, WorkerSecret};
@@ -75,7 +77,8 @@ impl Observer {
 
         // Also to keep them out of what workers say.
         let problems = &mut view.observation.requested.problems;
-        let read = self.secrets_of(connect, problems).await;
+        let mut permit = None;
+        let read = self.secrets_of(connect, problems, &mut permit).await;
         let secrets = match read {
             // A Secret that cannot be read must not hold a deletion up.
             Err(_) if view.observation.deletion.is_some() => Secrets::new(),
@@ -92,8 +95,9 @@ impl Observer {
         workers.retain(|worker| works(&worker.index));
         let values = hidden(&secrets);
         for worker in &mut workers {
-            hide(worker, &values);
+            hide(worker, &values).await;
         }
+        drop((secrets, values, permit));
         view.observation.workers = workers;
         view.observation.lags = self.lags(connect, &view).await;
         Ok(view)
@@ -229,7 +233,16 @@ impl Observer {
                 return Ok(());
             }
         };
-        let translated = self.runnable(connect, &topics, secrets, view);
+        let matched = match matching::matched(self, connect, &topics).await {
+            Ok(matched) => matched,
+            Err(problem) => {
+                view.observation.requested.problems.push(problem);
+                return Ok(());
+            }
+        };
+        let translated = self
+            .runnable(connect, (&topics, &matched), secrets, view)
+            .await;
 
         let ledger = self.live_object(key, Object::ConfigMap, reading).await?;
         let own = ledger.as_ref().filter(|map| !is_foreign(map, key.uid));
@@ -270,13 +283,17 @@ impl Observer {
             self.domain,
             names::CLIENT_PORT
         );
-        let files = render::files(
-            spec,
-            &broker,
-            certificates,
-            &view.observation.placement.runs,
-            translated,
-        );
+        let mut files = BTreeMap::new();
+        for run in view.observation.placement.runs.clone() {
+            files.extend(render::files(
+                spec,
+                &broker,
+                certificates,
+                &[run].into(),
+                translated,
+            ));
+            yield_now().await;
+        }
         let secrets = self.worker_secrets(key, &files, view).await?;
         let emptied = self.emptied_secrets(key, &files, noted, view).await?;
         let noted = self.leftovers(key, spec, noted, view).await?;
@@ -287,7 +304,7 @@ impl Observer {
             Monitor::NotAsked
         };
         view.observation.unmonitored = matches!(monitor, Monitor::NoSuchKind);
-        view.desired = render::objects(&render::Input {
+        let input = render::Input {
             name: key.name,
             namespace: key.namespace,
             uid: key.uid,
@@ -302,7 +319,13 @@ impl Observer {
             monitors: matches!(monitor, Monitor::Missing | Monitor::Exists(_)),
             emptied: &emptied,
             noted: &noted,
-        });
+        };
+        let mut workers = BTreeMap::new();
+        for (index, file) in &files {
+            workers.extend(render::worker_objects(&input, *index, file));
+            yield_now().await;
+        }
+        view.desired = render::with_shared_objects(&input, workers);
         if let Monitor::Exists(Some(live)) = monitor {
             view.live.insert(Object::ServiceMonitor, live);
         }

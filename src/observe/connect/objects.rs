@@ -12,7 +12,8 @@ use crate::names;
 use crate::observe::compare::{DESIRED_HASH, hash};
 use crate::observe::key::ConnectKey;
 use crate::observe::live::{ownership, value};
-use crate::observe::{ObserveError, Observer, Remembered};
+use crate::observe::read_cache::Key;
+use crate::observe::{ObserveError, Observer};
 
 /// Where workers and their ledger are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +42,7 @@ impl Observer {
         view: &mut ConnectView,
     ) -> Result<(), ObserveError> {
         for (object, desired) in &view.desired {
+            tokio::task::yield_now().await;
             let found = match object {
                 Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
                     view.live.get(object).cloned()
@@ -59,7 +61,8 @@ impl Observer {
                 ),
                 // One that was seen a while ago and was as wanted.
                 Object::ServiceMonitor
-                    if found.is_none() && self.remembered(&monitor_key(connect)).is_some() =>
+                    if found.is_none()
+                        && self.read_cache.get::<()>(&monitor_key(connect)).is_some() =>
                 {
                     Presence::Current
                 }
@@ -69,7 +72,7 @@ impl Observer {
                 _ => self.presence(desired, found.as_ref(), connect.uid),
             };
             if *object == Object::ServiceMonitor && presence == Presence::Current {
-                self.remember(monitor_key(connect), Remembered::now());
+                self.read_cache.insert(monitor_key(connect), (), 0);
             }
             if let Some(found) = found {
                 view.live.insert(*object, found);
@@ -82,7 +85,7 @@ impl Observer {
     /// The `ServiceMonitor`. Its kind is not Kubernetes' own, so it is not watched, and may not be
     /// installed.
     pub(super) async fn monitor(&self, connect: ConnectKey<'_>) -> Result<Monitor, ObserveError> {
-        if self.remembered(&monitor_key(connect)).is_some() {
+        if self.read_cache.get::<()>(&monitor_key(connect)).is_some() {
             return Ok(Monitor::Exists(None));
         }
         let (object, name) = (Object::ServiceMonitor, names::connect(connect.name));
@@ -176,11 +179,8 @@ impl Observer {
 }
 
 /// What an observer remembers the `ServiceMonitor` by.
-pub(super) fn monitor_key(connect: ConnectKey<'_>) -> (String, String) {
-    (
-        connect.uid.to_owned(),
-        format!("ServiceMonitor of {}", connect.name),
-    )
+pub(super) fn monitor_key(connect: ConnectKey<'_>) -> Key {
+    connect.cache_key(Object::ServiceMonitor.kind())
 }
 
 fn object_name(connect: &str, object: Object) -> String {

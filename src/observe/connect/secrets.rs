@@ -8,13 +8,17 @@ use k8s_openapi::api::core::v1::Secret;
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::connect::{self as fsm, Object};
 use serde_json::Value;
+use tokio::task::yield_now;
 
+use super::matching::CONFIG_MAP;
 use super::view::{ConnectView, WorkerSecret};
 use crate::api::RivvenConnect;
 use crate::names;
 use crate::observe::key::ConnectKey;
 use crate::observe::live::{is_foreign, ownership, presence, value};
-use crate::observe::{ObserveError, Observer, Remembered, redact};
+use crate::observe::permits::Permit;
+use crate::observe::read_cache::{Key, OVERHEAD, memory_of};
+use crate::observe::{ObserveError, Observer, redact};
 use crate::render::connect::translate::SecretData;
 use crate::render::connect::{self as render, File};
 
@@ -23,6 +27,48 @@ pub(super) type Secrets = BTreeMap<String, Option<Arc<SecretData>>>;
 
 /// How much the Secrets of one connect may hold together, in bytes: they are kept for a while.
 const TOGETHER: usize = 4 * 1024 * 1024;
+/// The same if a Secret counts once for each connector that names it: each gets a copy.
+const COPIES: usize = 16 * 1024 * 1024;
+/// From this size of the copies on, the connects of a namespace are observed one at a time.
+const LARGE: usize = 64 * 1024;
+/// What a key of a Secret takes at least in a worker's file beside its name, in bytes.
+const PLACEHOLDER: usize = 32;
+
+/// The size of the Secrets of a connect, in bytes.
+#[derive(Default)]
+struct Size {
+    values: usize,
+    copies: usize,
+    placeholders: usize,
+}
+
+impl Size {
+    fn add(&mut self, data: &SecretData, connectors: usize) {
+        for (key, value) in data {
+            self.values += value.len();
+            self.copies += connectors * (key.len() + render::text::escaped_len(value) + OVERHEAD);
+            self.placeholders += connectors * (key.len() + PLACEHOLDER);
+        }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let problem = if self.values > TOGETHER {
+            format!("hold more than {} MiB together", TOGETHER >> 20)
+        } else if self.placeholders > CONFIG_MAP {
+            "have more keys than the ConfigMap of the workers can list".to_owned()
+        } else if self.copies > COPIES {
+            format!(
+                "take more than {} MiB with a copy for each connector",
+                COPIES >> 20
+            )
+        } else {
+            return None;
+        };
+        Some(format!(
+            "configSecretRef: the Secrets of all connectors {problem}; keep only settings in them"
+        ))
+    }
+}
 
 impl Observer {
     /// Which keys the Secret with the certificates has. `None`: TLS is not asked for, or there is
@@ -47,11 +93,13 @@ impl Observer {
     }
 
     /// The Secrets that the enabled connectors name. `None`: there is none of the name. If they hold
-    /// too much, the rest is not read, and `problems` has one more.
+    /// too much, the rest is not read, and `problems` has one more. The caller holds `permit` while it
+    /// holds large ones.
     pub(super) async fn secrets_of(
         &self,
         connect: &RivvenConnect,
         problems: &mut Vec<String>,
+        permit: &mut Option<Permit>,
     ) -> Result<Secrets, ObserveError> {
         let namespace = ConnectKey::of(connect).namespace;
         let sources = connect
@@ -66,35 +114,44 @@ impl Observer {
             .iter()
             .filter(|s| s.enabled)
             .filter_map(|s| s.config_secret_ref.as_ref());
-        let names: BTreeSet<&String> = sources.chain(sinks).collect();
-        let (mut secrets, mut bytes) = (Secrets::new(), 0);
-        for name in names {
-            let secret = self.data_of(namespace, name).await?;
-            let values = secret.iter().flat_map(|data| data.values());
-            bytes += values.map(Vec::len).sum::<usize>();
-            secrets.insert(name.clone(), secret);
-            if bytes > TOGETHER {
-                problems.push(format!(
-                    "configSecretRef: the Secrets of all connectors hold more than {} MiB together; keep only settings in them",
-                    TOGETHER / 1024 / 1024
-                ));
+        let mut uses = BTreeMap::<&String, usize>::new();
+        for name in sources.chain(sinks) {
+            *uses.entry(name).or_default() += 1;
+        }
+        let (mut secrets, mut size) = (Secrets::new(), Size::default());
+        for (name, connectors) in uses {
+            let mut secret = self.data_of(namespace, name).await?;
+            if let Some(data) = &secret {
+                size.add(data, connectors);
+            }
+            if let Some(problem) = size.problem() {
+                problems.push(problem);
                 break;
             }
+            if size.copies > LARGE && permit.is_none() {
+                // Many connects may wait here, and none may hold a large Secret meanwhile.
+                drop(secret);
+                *permit = Some(self.large_secrets.acquire(namespace).await);
+                secret = self.data_of(namespace, name).await?;
+            }
+            secrets.insert(name.clone(), secret);
         }
         Ok(secrets)
     }
 
     /// The content of a Secret. The Secret is read again after a while, so that a change of it is
     /// seen.
-    pub(in crate::observe) async fn data_of(
+    async fn data_of(
         &self,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<SecretData>>, ObserveError> {
-        let key = (namespace.to_owned(), format!("data of {name}"));
-        if let Some(data) = self.remembered(&key).and_then(|seen| seen.data) {
+        let key = Key::shared(namespace, format!("data of {name}"));
+        if let Some(data) = self.read_cache.get(&key) {
             return Ok(Some(data));
         }
+        // The size is not known before the Secret is in memory.
+        let _reading = self.secret_reads.acquire(namespace).await;
         let Some(secret) = self.read::<Secret>(namespace, name).await? else {
             return Ok(None);
         };
@@ -105,13 +162,10 @@ impl Observer {
             .map(|(key, value)| (key, value.0))
             .collect();
         let data = Arc::new(data);
-        self.remember(
-            key,
-            Remembered {
-                data: Some(data.clone()),
-                ..Remembered::now()
-            },
-        );
+        let bytes = data
+            .iter()
+            .map(|(key, value)| key.len() + value.len() + OVERHEAD);
+        self.read_cache.insert(key, Arc::clone(&data), bytes.sum());
         Ok(Some(data))
     }
 
@@ -125,6 +179,7 @@ impl Observer {
     ) -> Result<BTreeMap<u32, String>, ObserveError> {
         let mut hashes = BTreeMap::new();
         for (index, file) in files.iter().filter(|(_, file)| !file.variables.is_empty()) {
+            yield_now().await;
             let found = self.worker_secret(connect, *index, &file.variables).await?;
             let salt = found
                 .as_ref()
@@ -192,7 +247,7 @@ impl Observer {
         variables: &BTreeMap<String, String>,
     ) -> Result<Option<Value>, ObserveError> {
         let key = worker_key(connect, index);
-        if let Some(live) = self.remembered(&key).and_then(|seen| seen.worker)
+        if let Some(live) = self.read_cache.get::<Arc<Value>>(&key)
             && data(&live).is_some_and(|data| holds(&data, variables))
         {
             return Ok(Some(live.as_ref().clone()));
@@ -205,13 +260,8 @@ impl Observer {
         };
         let is_ours = ownership(&live, connect.uid) == Presence::Current;
         if is_ours && data(&live).is_some_and(|data| holds(&data, variables)) {
-            self.remember(
-                key,
-                Remembered {
-                    worker: Some(Arc::new(live.clone())),
-                    ..Remembered::now()
-                },
-            );
+            self.read_cache
+                .insert(key, Arc::new(live.clone()), memory_of(&live));
         }
         Ok(Some(live))
     }
@@ -231,18 +281,15 @@ impl Observer {
         };
         if presence != Presence::Current {
             // It is about to be written, and what is remembered of it will be outdated.
-            self.forget(&worker_key(connect, index));
+            self.read_cache.remove(&worker_key(connect, index));
         }
         presence
     }
 }
 
 /// What an observer remembers the Secret of a worker by.
-fn worker_key(connect: ConnectKey<'_>, index: u32) -> (String, String) {
-    (
-        connect.uid.to_owned(),
-        format!("variables of {}", names::worker(connect.name, index)),
-    )
+fn worker_key(connect: ConnectKey<'_>, index: u32) -> Key {
+    connect.cache_key(format!("variables of worker {index}"))
 }
 
 /// The content of a Secret.
@@ -255,7 +302,7 @@ fn data(live: &Value) -> Option<SecretData> {
     )
 }
 
-/// The values that the Secrets of connectors hold, the longest first: one may be a part of another.
+/// The values that the Secrets of connectors hold.
 /// What is shorter than four characters is hidden nowhere, or common words would be.
 pub(super) fn hidden(secrets: &Secrets) -> Vec<String> {
     let data = secrets.values().flatten().flat_map(|data| data.values());
@@ -264,27 +311,28 @@ pub(super) fn hidden(secrets: &Secrets) -> Vec<String> {
         .map(|value| value.trim().to_owned())
         .filter(|value| value.chars().count() >= 4)
         .collect();
-    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    values.sort_unstable();
+    values.dedup();
     values
 }
 
 /// Takes the values out of all that a worker says of itself, which goes into a status, Events and
 /// the log.
-pub(super) fn hide(worker: &mut fsm::Worker, values: &[String]) {
-    let clean = |words: &mut String| *words = redact::without(words, values);
-    match &mut worker.answer {
-        fsm::Answer::NotAsked => {}
-        fsm::Answer::Missing { why } => clean(why),
+pub(super) async fn hide(worker: &mut fsm::Worker, values: &[String]) {
+    let mut texts: Vec<&mut String> = match &mut worker.answer {
+        fsm::Answer::NotAsked => Vec::new(),
+        fsm::Answer::Missing { why } => vec![why],
         fsm::Answer::Reported(reports) => reports
             .values_mut()
-            .filter_map(|r| r.last_error.as_mut())
-            .for_each(clean),
+            .filter_map(|report| report.last_error.as_mut())
+            .collect(),
+    };
+    let pods = worker.pods.iter_mut();
+    texts.extend(pods.filter_map(|pod| Some(&mut pod.pod.last_exit.as_mut()?.log)));
+    for text in texts {
+        *text = redact::without(text, values);
+        yield_now().await;
     }
-    worker
-        .pods
-        .iter_mut()
-        .filter_map(|pod| pod.pod.last_exit.as_mut())
-        .for_each(|exit| clean(&mut exit.log));
 }
 
 /// Leaves out all that a worker says in words of its own.

@@ -168,12 +168,19 @@ pub(super) fn check_name(topic: &str) -> Result<(), Cause> {
 }
 
 /// The topics that a sink reads, by name: the worker takes a pattern for a name.
-pub(super) fn read_by(sink: &SinkConnector, rules: &TopicRules<'_>) -> Result<Vec<String>, Cause> {
+pub(super) fn read_by(
+    sink: &SinkConnector,
+    rules: &TopicRules<'_>,
+    matched: &BTreeMap<String, Vec<String>>,
+) -> Result<Vec<String>, Cause> {
     sink.topics
         .iter()
         .filter(|topic| !topic.contains('*'))
         .try_for_each(|topic| check_name(topic))?;
-    rules.read(&sink.topics)
+    rules.read_matched(
+        &sink.topics,
+        matched.get(&sink.name).cloned().unwrap_or_default(),
+    )
 }
 
 /// The topics that these connectors need and that are not there.

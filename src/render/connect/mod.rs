@@ -1,6 +1,7 @@
 //! The objects of a connect.
 
 mod pod;
+pub(crate) mod risks;
 pub mod text;
 pub mod translate;
 
@@ -177,27 +178,42 @@ fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>
 
 /// Every object of a connect.
 pub fn objects(input: &Input<'_>) -> BTreeMap<Object, Value> {
-    let mut all = BTreeMap::new();
+    let workers = input
+        .files
+        .iter()
+        .flat_map(|(index, file)| worker_objects(input, *index, file));
+    with_shared_objects(input, workers.collect())
+}
+
+/// The Secret of a worker, and its Deployment or Job.
+pub(crate) fn worker_objects(input: &Input<'_>, index: u32, file: &File) -> Vec<(Object, Value)> {
+    let mut objects = Vec::new();
+    if !file.variables.is_empty() {
+        objects.push((Object::Secret(index), secret(input, index)));
+        if !input.secrets.contains_key(&index) {
+            return objects;
+        }
+    }
+    let worker = if is_job(index) {
+        job(input, index, file)
+    } else {
+        deployment(input, index, file)
+    };
+    objects.push((Object::Worker(index), worker));
+    objects
+}
+
+/// Adds all other objects to those of the workers.
+pub(crate) fn with_shared_objects(
+    input: &Input<'_>,
+    mut all: BTreeMap<Object, Value>,
+) -> BTreeMap<Object, Value> {
     let ports = ports(input.spec);
     if !ports.is_empty() {
         all.insert(Object::Service, service(input, &ports));
     }
     if input.monitors {
         all.insert(Object::ServiceMonitor, service_monitor(input));
-    }
-    for (index, file) in input.files {
-        if !file.variables.is_empty() {
-            all.insert(Object::Secret(*index), secret(input, *index));
-            if !input.secrets.contains_key(index) {
-                continue;
-            }
-        }
-        let worker = if is_job(*index) {
-            job(input, *index, file)
-        } else {
-            deployment(input, *index, file)
-        };
-        all.insert(Object::Worker(*index), worker);
     }
     all.extend(
         input

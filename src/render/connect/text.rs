@@ -98,13 +98,19 @@ pub fn escaped(text: &str) -> String {
             '"' | '\\' => write!(out, "\\{c}"),
             '\n' => write!(out, "\\n"),
             '$' => write!(out, "\\x24"),
-            ' '..='~' => write!(out, "{c}"),
+            ' '..='~' => out.write_char(c),
             _ if code <= 0xff => write!(out, "\\x{code:02x}"),
             _ if code <= 0xffff => write!(out, "\\u{code:04x}"),
             _ => write!(out, "\\U{code:08x}"),
         };
     }
     out
+}
+
+/// About how long [`escaped`] makes a value.
+pub(crate) fn escaped_len(value: &[u8]) -> usize {
+    let is_plain = |byte: &&u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'$' | b'"' | b'\\');
+    4 * value.len() - 3 * value.iter().filter(is_plain).count()
 }
 
 fn write(node: &Node, depth: usize, out: &mut String) {

@@ -7,6 +7,7 @@ use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
+use super::risks::is_credential;
 use super::text::{Node, escaped};
 use crate::api::RivvenConnectSpec;
 use crate::api::common::release;
@@ -559,8 +560,14 @@ fn required(config: &Node, keys: &[&str]) -> Result<(), Cause> {
     if lacks.is_empty() {
         return Ok(());
     }
+    // Everybody with the role `view` can read `config`.
+    let in_config = if lacks.iter().any(|key| is_credential(key)) {
+        ""
+    } else {
+        "in config, or "
+    };
     Err(refusal(format!(
-        "{} is missing: give it in config, or in the Secret that configSecretRef names",
+        "{} is missing: give it {in_config}in the Secret that configSecretRef names",
         lacks.join(", ")
     )))
 }

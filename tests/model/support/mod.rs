@@ -15,7 +15,9 @@ use std::time::Duration;
 use kube::api::{DynamicObject, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, ResourceExt};
-use rivven_operator::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenTopic};
+use rivven_operator::api::{
+    Allowed, RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic,
+};
 use rivven_operator::broker::{Access, Brokers};
 use rivven_operator::controllers::{self, Context, Scope};
 use rivven_operator::execute::{Executor, MayWrite};
@@ -112,6 +114,8 @@ pub struct World<B: Served = Fleet> {
     pub kubelet: Option<Kubelet>,
     /// What the operator may write.
     pub may_write: MayWrite,
+    /// What specs may ask for.
+    pub allowed: Allowed,
     watchdog: Option<JoinHandle<()>>,
 }
 
@@ -137,6 +141,7 @@ impl<B: Served> World<B> {
             namespaces: Vec::new(),
             kubelet: None,
             may_write: Arc::new(|| Rights::Everything),
+            allowed: Allowed::default(),
             watchdog: None,
         }
     }
@@ -166,6 +171,7 @@ impl<B: Served> World<B> {
             scopes,
             kubelet: self.kubelet.clone(),
             may_write: Arc::clone(&self.may_write),
+            allowed: self.allowed.clone(),
         };
         let sim = self.sim.clone();
         self.watchdog = Some(tokio::spawn(async move {
@@ -184,6 +190,12 @@ impl<B: Served> World<B> {
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.abort();
         }
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.watchdog
+            .as_ref()
+            .is_some_and(|operator| !operator.is_finished())
     }
 
     pub async fn settle(&self) -> Result<(), String> {
@@ -233,6 +245,40 @@ impl<B: Served> World<B> {
         self.sim.log().of(OPERATOR)
     }
 
+    /// The status of an object in the namespace `default`.
+    pub fn status(&self, resource: &str, name: &str) -> Value {
+        self.sim.get(resource, "default", name).unwrap_or_default()["status"].take()
+    }
+
+    /// Sets an annotation, or removes it.
+    pub fn annotate(&self, resource: &str, name: &str, key: &str, value: Option<&str>) {
+        self.sim.edit(resource, "default", name, |object| {
+            let annotations = &mut object["metadata"]["annotations"];
+            annotations[key] = json!(value);
+            annotations
+                .as_object_mut()
+                .unwrap()
+                .retain(|_, value| !value.is_null());
+        });
+    }
+
+    /// Lets so many seconds pass, for Kubernetes and for the operator.
+    pub async fn pass(&self, seconds: u32) {
+        for _ in 0..seconds {
+            self.sim.step();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// How many Warning Events have this reason.
+    pub fn warnings(&self, reason: &str) -> usize {
+        let events = self.sim.list("events.events.k8s.io");
+        events
+            .iter()
+            .filter(|event| event["type"] == "Warning" && event["reason"] == reason)
+            .count()
+    }
+
     pub fn phase(&self, resource: &str, name: &str) -> String {
         let object = self.sim.get(resource, "default", name);
         object
@@ -261,6 +307,7 @@ struct Operator {
     scopes: Vec<Scope>,
     kubelet: Option<Kubelet>,
     may_write: MayWrite,
+    allowed: Allowed,
 }
 
 impl Operator {
@@ -277,9 +324,11 @@ impl Operator {
         let context = |caches| {
             let observer = Observer::new(looking, caches, brokers, "cluster.local".to_owned())
                 .asking(kubelets)
+                .allowing(self.allowed.clone())
                 .backing_up_by(Some("operator:test"));
             Context::new(observer, executor, self.metrics.clone(), self.resync)
                 .with_clock(move || sim.now())
+                .injecting_panics(true)
         };
         controllers::run(client, self.scopes.clone(), &self.health, &stop, context).await;
     }
@@ -409,4 +458,64 @@ pub fn backup(spec: &Value) -> Value {
         "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenBackup", "metadata": { "name": "b", "namespace": "default" },
         "spec": over(least, spec),
     }))
+}
+
+pub fn restore(spec: &Value) -> Value {
+    let least = json!({ "clusterRef": { "name": "x" }, "source": { "url": "s3://archive/x" } });
+    filled::<RivvenRestore>(json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenRestore", "metadata": { "name": "r", "namespace": "default" },
+        "spec": over(least, spec),
+    }))
+}
+
+/// The condition of this type, or null.
+pub fn condition(status: &Value, kind: &str) -> Value {
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    conditions
+        .find(|condition| condition["type"] == kind)
+        .cloned()
+        .unwrap_or_default()
+}
+
+/// Resource and name of what [`one_of_each`] creates.
+pub const EACH: [(&str, &str); 5] = [
+    ("rivvenclusters.rivven.io", "x"),
+    ("rivventopics.rivven.io", "orders"),
+    ("rivvenconnects.rivven.io", "p"),
+    ("rivvenbackups.rivven.io", "b"),
+    ("rivvenrestores.rivven.io", "r"),
+];
+
+/// An operator, and an object of each kind that is Ready.
+pub async fn one_of_each() -> World {
+    let mut world = World::new(1);
+    world
+        .sim
+        .behave_image("operator:test", rivven_sim::Behaviour::Ends);
+    world.start(|_| {});
+    let storage =
+        json!({ "size": "1Gi", "deleteExpired": "AllTopics", "autoExpand": { "max": "9Gi" } });
+    world.sim.apply(cluster(
+        &json!({ "replicas": 1, "version": "0.0.22", "storage": storage }),
+    ));
+    world
+        .sim
+        .apply(topic("orders", &json!({ "clusterRef": { "name": "x" } })));
+    world.sim.apply(connect(
+        &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
+    ));
+    world.sim.apply(backup(
+        &json!({ "schedule": "0 3 * * *", "timeZone": "Asia/Tokyo" }),
+    ));
+    world.sim.apply(restore(&json!({})));
+    world.settle().await.unwrap();
+    for (resource, name) in EACH {
+        assert_eq!(
+            world.phase(resource, name),
+            "Ready",
+            "{:#}",
+            world.status(resource, name)
+        );
+    }
+    world
 }

@@ -26,7 +26,10 @@ const WITH_WORKERS: [&str; 2] = ["connect::", "postgres::"];
 const WITH_NETWORK_POLICIES: &str = "alone::network_policies::";
 
 /// Those whose name contains one of these, or all.
-pub(crate) fn run(names: &[String]) -> Result<()> {
+pub(crate) fn run(names: &[String], release: bool) -> Result<()> {
+    if release {
+        checkout::use_released()?;
+    }
     let tests = checkout::tests(&["--test", "all"])?.tests;
     let show: Show = &mut |line| println!("{line}");
     let tally = one_at_a_time(&tests, names, show)? + side_by_side(&tests, names, show)?;

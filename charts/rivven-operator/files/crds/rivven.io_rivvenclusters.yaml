@@ -1165,6 +1165,16 @@ spec:
                     description: Annotations of the Services, as controllers of load balancers read them.
                     maxProperties: 32
                     type: object
+                  loadBalancerSourceRanges:
+                    description: |-
+                      The only client addresses that the load balancers admit, as CIDR ranges such as
+                      `203.0.113.0/24`. Needs `type: LoadBalancer`. Default: all addresses.
+                    items:
+                      maxLength: 49
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
                   type:
                     description: |-
                       Kind of the Service of each broker. `NodePort`: the broker answers on a port of the node

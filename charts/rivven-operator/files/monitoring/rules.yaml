@@ -84,7 +84,7 @@ groups:
           description: 'Their status says why. Look up the reason.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
       - alert: RivvenBackupFailed
-        expr: 'max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing"}) == 1'
+        expr: 'max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1'
         for: 15m
         labels:
           severity: warning
@@ -102,7 +102,7 @@ groups:
           description: 'The newest records are not saved. See its CronJob, and whether the Kubernetes controller manager runs.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
       - alert: RivvenBackupGaps
-        expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="RecordsMissing"}) == 1'
+        expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"}) == 1'
         for: 0m
         labels:
           severity: critical

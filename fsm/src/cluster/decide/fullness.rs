@@ -88,7 +88,9 @@ fn threshold(observed: &Observation) -> u32 {
         .auto_expand
         .filter(|_| !is_at_maximum(observed) && resting_until(observed).is_none());
     growing.map_or(FILLING, |auto| {
-        (auto.at_percent + PERCENT_STEP).clamp(FILLING, 95)
+        auto.at_percent
+            .saturating_add(PERCENT_STEP)
+            .clamp(FILLING, 95)
     })
 }
 

@@ -2,6 +2,7 @@
 //! one operator looks after every namespace.
 
 mod formation;
+mod hostile;
 mod lease;
 mod many;
 mod network_policies;

@@ -17,6 +17,7 @@ use rivven_operator::api::{Phase, RivvenCluster, RivvenConnect};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::hostile;
 use crate::unreadable;
 
 const QUIET: usize = 50;
@@ -30,7 +31,7 @@ const LIMIT_KIB: u64 = 128 * 1024;
 
 #[tokio::test]
 async fn quiet_clusters_cost_nothing_and_are_served_beside_careless_teams() -> Result<()> {
-    operator::ensure(&[RESYNC]).await?;
+    operator::ensure(&[RESYNC, hostile::PANICS]).await?;
     let place = Place::alone("idle").await?;
     make(&place, 0..1).await?;
     let resident = operator::resident_kib()?;
@@ -43,7 +44,9 @@ async fn quiet_clusters_cost_nothing_and_are_served_beside_careless_teams() -> R
     let resident = operator::resident_kib()?;
     println!("{QUIET} idle clusters: {resident} KiB resident");
     silent(&place).await?;
+    Box::pin(hostile::delays_nobody(&place, QUIET)).await?;
     Box::pin(served_beside_the_careless(&place)).await?;
+    hostile::a_panic_outside_a_reconcile_ends_the_process(&place).await?;
     place.done().await
 }
 

@@ -1,0 +1,42 @@
+//! Risks of a spec that is carried out anyway, because earlier releases accepted it. Each is a
+//! condition with the status `False`, and changes neither phase nor steps.
+
+use crate::decision::{ConditionType, Decision};
+use crate::guard::list;
+use crate::reason::Reason;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Warning {
+    pub condition: ConditionType,
+    reason: Reason,
+}
+
+impl Warning {
+    pub const NOT_ALLOWED: Self = Self {
+        condition: ConditionType::SpecAllowed,
+        reason: Reason::NotAllowedByInstallation,
+    };
+    pub const CREDENTIALS_IN_SPEC: Self = Self {
+        condition: ConditionType::CredentialsProtected,
+        reason: Reason::CredentialsInSpec,
+    };
+    pub const ARCHIVE_ON_BROKER_VOLUME: Self = Self {
+        condition: ConditionType::ArchiveSeparate,
+        reason: Reason::ArchiveOnBrokerVolume,
+    };
+
+    pub const ALL: &[Self] = &[
+        Self::NOT_ALLOWED,
+        Self::CREDENTIALS_IN_SPEC,
+        Self::ARCHIVE_ON_BROKER_VOLUME,
+    ];
+
+    /// Adds the condition if there are findings.
+    pub fn report<S>(self, decision: Decision<S>, findings: &[String]) -> Decision<S> {
+        let Some(findings) = list(findings) else {
+            return decision;
+        };
+        let message = format!("{findings}. {}", self.reason.remedy());
+        decision.with_condition(self.condition, false, self.reason, message)
+    }
+}

@@ -1,0 +1,71 @@
+//! Patterns and schedules that users write take bounded time and cause no panic.
+
+use chrono::{DateTime, Utc};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed, TestRunner};
+use rivven_fsm::pattern::matches;
+use rivven_fsm::schedule;
+
+fn runner(cases: u32) -> TestRunner {
+    let rng_seed = RngSeed::Fixed(crate::seed::seed(cases));
+    TestRunner::new(Config {
+        cases,
+        rng_seed,
+        failure_persistence: None,
+        ..Config::default()
+    })
+}
+
+/// The definition, which takes exponential time.
+fn backtracks(pattern: &[u8], name: &[u8]) -> bool {
+    match pattern {
+        [] => name.is_empty(),
+        [b'*', rest @ ..] => (0..=name.len()).any(|skip| backtracks(rest, &name[skip..])),
+        [first, rest @ ..] => name.first() == Some(first) && backtracks(rest, &name[1..]),
+    }
+}
+
+#[test]
+fn a_pattern_matches_what_backtracking_matches() {
+    let outcome = runner(20_000).run(&("[aä*]{0,8}", "[aä]{0,8}"), |(pattern, name)| {
+        prop_assert_eq!(
+            matches(&pattern, &name),
+            backtracks(pattern.as_bytes(), name.as_bytes())
+        );
+        Ok(())
+    });
+    outcome.unwrap();
+}
+
+#[test]
+fn the_longest_patterns_are_matched() {
+    let name = "a".repeat(255);
+    assert!(!matches(&("*".repeat(254) + "x"), &name));
+    assert!(!matches(&("*a".repeat(126) + "*x*"), &name));
+    assert!(matches(&"*a".repeat(127), &name));
+}
+
+#[test]
+fn a_schedule_gives_a_later_time_or_none() {
+    let (first, last) = (
+        DateTime::<Utc>::MIN_UTC.timestamp(),
+        DateTime::<Utc>::MAX_UTC.timestamp(),
+    );
+    let times = prop_oneof![Just(first), Just(last), first..last, 0..4_000_000_000_i64];
+    let field = r"(\*|\*|\*|[0-7]|31|L|5L|31W|1#5|\*/[0-3]|1-7/255|5-1|65535|ä)";
+    let zones = prop::sample::select(&["Asia/Tokyo", "Pacific/Apia", "America/St_Johns"][..]);
+    let outcome = runner(5000).run(&([field; 5], zones, times), |(fields, zone, time)| {
+        let after = DateTime::from_timestamp(time, 0).unwrap();
+        prop_assert!(
+            schedule::next(&fields.join(" "), zone, after).is_none_or(|next| next > after)
+        );
+        Ok(())
+    });
+    outcome.unwrap();
+    assert_eq!(
+        schedule::next("0 3 * * *", "Asia/Tokyo", DateTime::<Utc>::MAX_UTC),
+        None
+    );
+    // The rarest date there is.
+    assert_eq!(schedule::problem("0 0 * 2 1#5", "Etc/UTC"), None);
+}

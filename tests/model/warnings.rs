@@ -1,0 +1,105 @@
+//! Risky specs that earlier releases accepted still run, with a condition and a Warning Event.
+
+use serde_json::json;
+
+use crate::support::connects::CONNECTS;
+use crate::support::{EACH, backup, change, condition, connect, one_of_each, status};
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_with_inherited_metadata_reports_annotations_that_are_not_allowed() {
+    let mut world = one_of_each().await;
+    let inherits = |resource: &str| {
+        let crd = rivven_operator::api::crds()
+            .into_iter()
+            .find(|crd| crd.metadata.name.as_deref() == Some(resource));
+        json!(crd).to_string().contains(r#""inheritedMetadata":"#)
+    };
+    let kinds: Vec<_> = EACH
+        .into_iter()
+        .filter(|(resource, _)| inherits(resource))
+        .collect();
+    assert_eq!(kinds.len(), 4);
+    for (resource, name) in &kinds {
+        world.sim.edit(resource, "default", name, |object| {
+            object["spec"]["inheritedMetadata"] =
+                json!({ "annotations": { "cloud/role": "admin" } });
+        });
+    }
+    world.settle().await.unwrap();
+    world.stop();
+    world.allowed.annotations.clear();
+    world.start(|_| {});
+    world.settle().await.unwrap();
+    for (resource, name) in kinds {
+        // The cluster goes on with the spec in the annotation of its StatefulSet.
+        let kind = if resource == CONNECTS {
+            "SpecAccepted"
+        } else {
+            "SpecAllowed"
+        };
+        let reported = condition(&world.status(resource, name), kind);
+        assert_eq!(reported["reason"], "NotAllowedByInstallation", "{resource}");
+        assert!(reported["message"].to_string().contains("cloud/role"));
+    }
+    assert_eq!(world.phase("rivvenbackups.rivven.io", "b"), "Ready");
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_in_a_spec_are_named_without_their_values() {
+    let world = one_of_each().await;
+    let config = json!({ "db": { "Password": "hunter2" }, "urls": ["amqp://a:hunter2@mq"], "token_file": "/t" });
+    world.sim.apply(connect(&json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t", "config": config }] })));
+    world.settle().await.unwrap();
+    let status = world.status(CONNECTS, "p");
+    let message = condition(&status, "CredentialsProtected")["message"].to_string();
+    assert!(
+        message.contains("sources[a].config.db.Password") && message.contains("config.urls"),
+        "{message}"
+    );
+    assert!(!message.contains("token_file") && !status.to_string().contains("hunter2"));
+    assert_eq!(status["phase"], "Ready");
+    assert_eq!(world.warnings("CredentialsInSpec"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_on_a_brokers_volume_is_reported() {
+    let world = one_of_each().await;
+    world.sim.apply(backup(
+        &json!({ "destination": { "url": "file:///a", "claimName": "data-rivven-x-0" } }),
+    ));
+    world.settle().await.unwrap();
+    let status = world.status("rivvenbackups.rivven.io", "b");
+    assert_eq!(
+        condition(&status, "ArchiveSeparate")["reason"],
+        "ArchiveOnBrokerVolume"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn source_ranges_follow_the_spec_and_those_of_others_stay() {
+    const FIELD: &str = "loadBalancerSourceRanges";
+    let world = one_of_each().await;
+    let after = async |access| {
+        change(&world, &json!({ "externalAccess": access }));
+        world.settle().await.unwrap();
+        world
+            .sim
+            .get("services", "default", "rivven-x-0-ext")
+            .unwrap()["spec"][FIELD]
+            .clone()
+    };
+    let ranges = json!(["203.0.113.0/24"]);
+    assert_eq!(
+        after(json!({ "type": "LoadBalancer", FIELD: ranges })).await,
+        ranges
+    );
+    assert_eq!(after(json!({ FIELD: ["203.0.113.7"] })).await, ranges);
+    assert_eq!(status(&world)["reason"], "InvalidSpec");
+    assert!(after(json!({ FIELD: null })).await.is_null());
+    world
+        .sim
+        .edit("services", "default", "rivven-x-0-ext", |service| {
+            service["spec"][FIELD] = ranges.clone();
+        });
+    assert_eq!(after(json!({ "annotations": { "a": "b" } })).await, ranges);
+}

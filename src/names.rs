@@ -25,6 +25,16 @@ pub const RESTART: &str = "rivven.io/restart";
 /// Annotation of a cluster: the version that may be taken although it is older or skips a minor
 /// release.
 pub const FORCE_VERSION: &str = "rivven.io/force-version";
+/// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod beside [`RESTART`]: this
+/// restart ignores maintenance windows.
+pub const RESTART_NOW: &str = "rivven.io/restart-now";
+/// Annotation of a cluster: the image that the broker may get without a check.
+pub(crate) const SKIP_IMAGE_CHECK: &str = "rivven.io/skip-image-check";
+/// Annotation of a cluster: what its canary topic shows, as JSON.
+pub(crate) const CANARY: &str = "rivven.io/canary";
+/// Annotation of the StatefulSet: the version before an upgrade, until a container of the new one
+/// has started, as JSON.
+pub(crate) const UPGRADE_FROM: &str = "rivven.io/upgrade-from";
 /// Annotation of a claim: the size in bytes that the operator asked for last.
 pub const ASKED: &str = "rivven.io/asked-bytes";
 /// Annotation of a claim: when the operator asked for that.
@@ -195,6 +205,11 @@ pub fn restore(cluster: &str) -> String {
     format!("rivven-{cluster}-restore")
 }
 
+/// Job that runs a new image before the only broker stops for it.
+pub(crate) fn image_check(cluster: &str) -> String {
+    format!("rivven-{cluster}-image")
+}
+
 /// Service for clients.
 pub fn client_service(cluster: &str) -> String {
     stateful_set(cluster)
@@ -273,6 +288,7 @@ pub fn is_of_cluster(cluster: &str, object: &str) -> bool {
             config_map(cluster),
             disruption_budget(cluster),
             restore(cluster),
+            image_check(cluster),
         ]
         .iter()
         .any(|name| name == object)
@@ -352,6 +368,15 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
 pub fn restore_labels(cluster: &str) -> BTreeMap<String, String> {
     owned(
         select("rivven-backup", cluster, "restore"),
+        CLUSTER,
+        cluster,
+    )
+}
+
+/// Labels of the Job that checks an image, and of its pod. No Service or disruption budget selects them.
+pub(crate) fn image_check_labels(cluster: &str) -> BTreeMap<String, String> {
+    owned(
+        select("rivven-image-check", cluster, "image-check"),
         CLUSTER,
         cluster,
     )

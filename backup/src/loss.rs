@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use futures::TryStreamExt;
+use rivven_fsm::cluster::canary;
 
 use crate::archive::Archive;
 use crate::broker::{Broker, Refused};
@@ -151,7 +152,7 @@ async fn overwritten(broker: &mut Broker, before: &Point, after: &Point) -> Resu
 fn with_records(point: &Point) -> impl Iterator<Item = (&str, u32, &Partition)> {
     point
         .partitions()
-        .filter(|(.., partition)| partition.records > 0)
+        .filter(|(topic, _, partition)| partition.records > 0 && !canary::is_reserved(topic))
 }
 
 async fn first_intact(archive: &Archive, names: &[String]) -> Result<Option<Point>> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use rivven_fsm::cluster::canary;
 use rivven_fsm::pattern::matches;
 
 use crate::point::{Groups, Point, Topic};
@@ -20,10 +21,12 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Whether a topic is meant.
+    /// Whether a topic is meant. The operator's canary never is: a restored one would hide a loss.
     pub fn has(&self, topic: &str) -> bool {
         let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, topic));
-        (self.topics.is_empty() || any(&self.topics)) && !any(&self.exclude)
+        (self.topics.is_empty() || any(&self.topics))
+            && !any(&self.exclude)
+            && !canary::is_reserved(topic)
     }
 }
 

@@ -115,6 +115,28 @@ spec:
           for: 15m
           labels:
             severity: warning
+        - alert: RivvenRecordsGone
+          annotations:
+            description: Its status names the commands that restore them, or confirm the loss.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone
+            summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without
+              its records
+          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"})
+            == 1
+          for: 0m
+          labels:
+            severity: critical
+        - alert: RivvenWritesRefused
+          annotations:
+            description: Raise storage.size or restart the broker. Delete no records before
+              that.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
+            summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes
+          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"})
+            == 1
+          for: 0m
+          labels:
+            severity: critical
         - alert: RivvenDiskUsageHigh
           annotations:
             description: Make the volumes larger, or keep records for less time.
@@ -187,7 +209,7 @@ spec:
             runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing
             summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} fails or cannot be made:
               {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing"})
+          expr: max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
             == 1
           for: 15m
           labels:
@@ -211,7 +233,7 @@ spec:
             runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing
             summary: Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the
               broker has lost
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="RecordsMissing"})
+          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"})
             == 1
           for: 0m
           labels:

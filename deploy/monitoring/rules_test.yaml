@@ -78,6 +78,56 @@ tests:
     alert_rule_test:
       - alertname: RivvenPartitionUnderReplicated
         eval_time: 2h
+  - name: RivvenRecordsGone fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="RecordsGone"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenRecordsGone
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'Cluster a/x has started without its records'
+              description: 'Its status names the commands that restore them, or confirm the loss.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+  - name: RivvenRecordsGone is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenRecordsGone
+        eval_time: 2h
+  - name: RivvenWritesRefused fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="WritesRefused"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenWritesRefused
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'Cluster a/x refuses writes'
+              description: 'Raise storage.size or restart the broker. Delete no records before that.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+  - name: RivvenWritesRefused is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenWritesRefused
+        eval_time: 2h
   - name: RivvenDiskUsageHigh fires
     interval: 1m
     input_series:

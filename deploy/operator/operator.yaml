@@ -52,7 +52,7 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, watch, create, update, delete]
-  # Workers that end by themselves, backups and restores. delete: one whose source changed or is wanted no more.
+  # Workers that end by themselves, backups, restores and checks of a new image. delete: one whose source changed or is wanted no more.
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, list, watch, create, delete]

@@ -60,6 +60,8 @@ condition_types! {
     CredentialsProtected,
     /// The archive is not on a broker's volume. Absent if it is not.
     ArchiveSeparate,
+    /// No sink is known to lose records. Absent if none is.
+    SinksReliable,
 }
 
 impl ConditionType {
@@ -77,6 +79,7 @@ impl ConditionType {
             | Self::ClientsRestricted
             | Self::ConnectorsAccepted
             | Self::Monitored
+            | Self::SinksReliable
             | Self::SpecAllowed
             | Self::CredentialsProtected
             | Self::ArchiveSeparate

@@ -134,7 +134,7 @@ reasons! {
     /// A broker that was restarted has not been ready for `minReadySeconds` yet.
     BrokerSettling => "Wait; the message says how long.",
     /// No maintenance window is open.
-    OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`.",
+    OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores them.",
     /// Volumes are being made larger.
     VolumesGrowing => "Wait; `kubectl describe pvc` shows how far the storage is.",
     /// The StatefulSet is replaced around the running brokers, as its claim template cannot be
@@ -149,14 +149,14 @@ reasons! {
     QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
     /// Somebody deleted the volume claim of a broker that runs. Kubernetes deletes it, and the
     /// records with it, when the broker stops.
-    VolumeClaimDeleted needs person => "Do not stop the broker. Follow \"A volume claim was deleted by mistake\" in docs/operations.md; to begin with an empty volume instead, delete the broker's pod.",
+    VolumeClaimDeleted needs person => "Do not stop the broker. Follow \"A volume claim was deleted by mistake\" in docs/operations.md; to begin with an empty volume instead, delete the broker's pod and confirm the loss.",
     /// The storage cannot make the volume larger.
     VolumeResizeFailed needs person => "Set `storage.size` back to any size above the capacity, or take `storage.autoExpand` out, or mend the storage, whose words are in the message.",
     /// A broker's volume is nearly full. When it is full, the broker takes no more records.
-    VolumesFilling => "Raise `storage.size`, or keep records for less time: see \"A disk fills\" in docs/operations.md.",
+    VolumesFilling => "Raise `storage.size`, or keep records for less time while the disk is not full yet: see \"A disk fills\" in docs/operations.md.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
     /// `storage.autoExpand.max` allows.
-    VolumesAtMaximum => "Raise `storage.autoExpand.max`, or keep records for less time: see \"A disk fills\" in docs/operations.md.",
+    VolumesAtMaximum => "Raise `storage.autoExpand.max`, or keep records for less time while the disk is not full yet: see \"A disk fills\" in docs/operations.md.",
     /// How full the volumes are could not be read, although the operator is to look.
     VolumeFiguresMissing => "See the message, and \"How full the volumes are\" in docs/operations.md.",
     /// Partitions of a broker that is about to restart are being given to other leaders.
@@ -330,6 +330,17 @@ reasons! {
     ArchiveOnBrokerVolume => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
     RecordsGone needs person => "Restore the records or confirm the loss: see \"Records are gone\" in docs/disaster-recovery.md.",
+    /// The broker refused a write, mostly because its disk is full or fails. What it writes before
+    /// its next restart can be lost.
+    WritesRefused needs person => "Raise `storage.size` or restart the broker, and delete no records before that: see \"A disk fills\" in docs/operations.md.",
+    /// A Job runs the new image before the only broker stops for it.
+    CheckingImage => "Wait; the broker keeps its current image until the Job has succeeded.",
+    /// The new image did not run, so the broker keeps its current one.
+    ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
+    /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
+    PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
+    /// The released worker loses records with this sink or setting.
+    SinkLosesRecords => "Keep the records in their topics, and see \"Sinks that lose records\" in docs/compatibility.md.",
 }
 
 impl fmt::Display for Reason {

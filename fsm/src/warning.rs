@@ -25,7 +25,13 @@ impl Warning {
         reason: Reason::ArchiveOnBrokerVolume,
     };
 
+    pub const SINK_LOSES_RECORDS: Self = Self {
+        condition: ConditionType::SinksReliable,
+        reason: Reason::SinkLosesRecords,
+    };
+
     pub const ALL: &[Self] = &[
+        Self::SINK_LOSES_RECORDS,
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,
         Self::ARCHIVE_ON_BROKER_VOLUME,

@@ -20,6 +20,15 @@ pub struct Window {
 }
 
 impl Window {
+    pub(crate) fn always_open(frees_disk: bool) -> Self {
+        Self {
+            schedule: "* * * * *".to_owned(),
+            time_zone: "UTC".to_owned(),
+            minutes: 2,
+            frees_disk,
+        }
+    }
+
     /// What is wrong with it, for a person: the schedule, the zone, or that it never opens.
     pub fn problem(&self) -> Option<String> {
         schedule::problem(&self.schedule, &self.time_zone)
@@ -49,6 +58,18 @@ pub fn opens_in(windows: &[Window], now: DateTime<Utc>) -> Option<Duration> {
         .iter()
         .filter_map(|window| window.opens_in(now))
         .min()
+}
+
+/// When the next window opens, for a message. `None`: one is open, or there are none.
+pub fn next_opening(windows: &[Window], now: DateTime<Utc>) -> Option<String> {
+    match opens_in(windows, now) {
+        Some(wait) if wait.is_zero() => None,
+        Some(wait) => {
+            let opens = (now + wait).format("%Y-%m-%d %H:%M UTC");
+            Some(format!("the next maintenance window opens at {opens}"))
+        }
+        None => Some("no maintenance window ever opens".to_owned()),
+    }
 }
 
 /// Whether a window is open in which brokers restart to free their disk.

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use kube::core::Request;
 use kube::{Resource, ResourceExt};
-use rivven_operator::api::RivvenCluster;
+use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::names;
 use rivven_operator::observe::caches::shallow::Shallow;
 use serde_json::{Value, json};
@@ -26,6 +26,9 @@ pub struct RestartArgs {
     /// Only this broker.
     #[arg(long, value_name = "NUMBER")]
     broker: Option<u32>,
+    /// Do not wait for a maintenance window. All other checks apply.
+    #[arg(long)]
+    now: bool,
 }
 
 /// Has the operator leave the cluster alone, or go on.
@@ -66,7 +69,7 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
             )));
         }
         // This very pod: the one that follows it needs no restart.
-        let metadata = json!({ "uid": pod.uid(), "annotations": { names::RESTART: "true" } });
+        let metadata = json!({ "uid": pod.uid(), "annotations": { names::RESTART: "true", names::RESTART_NOW: args.now.then_some("true") } });
         pods.patch_metadata(
             &pod.name_any(),
             &PatchParams::default(),
@@ -78,9 +81,16 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
         ))?;
     } else {
         let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
-        let patch = json!({ "metadata": { "annotations": { names::RESTARTED_AT: now } } });
+        let patch = json!({ "metadata": { "annotations": { names::RESTARTED_AT: now, names::RESTART_NOW: args.now.then_some(&now) } } });
         merge(&server, &args.name, &patch).await?;
         print(&format!("The brokers of {name} restart, one at a time.\n"))?;
+    }
+    if !args.now
+        && let Some(opening) = closed_window(&cluster)
+    {
+        print(&aimed(&format!(
+            "A broker that serves waits: {opening}.\nTo restart it at once, run this command again with --now.\n"
+        )))?;
     }
     if cluster["spec"]["paused"] == json!(true) {
         print(&aimed(&format!(
@@ -92,6 +102,11 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
         )))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn closed_window(cluster: &Value) -> Option<String> {
+    let spec: RivvenClusterSpec = serde_json::from_value(cluster["spec"].clone()).ok()?;
+    rivven_fsm::window::next_opening(&spec.windows(), Utc::now())
 }
 
 /// Merges a patch into a cluster. The answer need not be readable as its type.

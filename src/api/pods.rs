@@ -138,6 +138,9 @@ pub(super) fn resource_problems(resources: Option<&ResourceRequirements>) -> Vec
                     quantity.0
                 ));
             }
+            if list == "limits" {
+                problems.extend(impossible_limit(resource, &quantity.0));
+            }
             if value.is_none_or(|value| value < 0) {
                 problems.push(format!(
                     "resources.{list}.{resource}: {:?} is not a quantity; write one such as 500m or 2Gi",
@@ -223,4 +226,25 @@ fn toleration_problem(toleration: &Toleration) -> Option<&'static str> {
         .into_iter()
         .find(|(holds, _)| !holds)
         .map(|(_, problem)| problem)
+}
+
+/// No container starts with less than 1 MiB of memory. A request that small does no harm, and a
+/// limit of 0 is no limit.
+fn impossible_limit(resource: &str, quantity: &str) -> Option<String> {
+    let least = match resource {
+        "memory" => 1 << 20,
+        // One block for its log.
+        "ephemeral-storage" => 4096,
+        _ => return None,
+    };
+    let bytes = super::quantity::bytes(quantity).filter(|bytes| (1..least).contains(bytes))?;
+    let number = quantity.trim_end_matches(char::is_alphabetic);
+    let unit = if number.parse().is_ok_and(|number: f64| number <= 16.0) {
+        "Gi"
+    } else {
+        "Mi"
+    };
+    Some(format!(
+        "resources.limits.{resource}: {quantity} is {bytes} B, with which no container can run; you probably meant {resource}: {number}{unit}"
+    ))
 }

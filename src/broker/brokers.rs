@@ -10,6 +10,7 @@ use rivven_fsm::connect;
 use super::access::{Access, BrokerAddress};
 use super::admin;
 use super::caller::{CallObserver, Caller};
+use super::canary_requests::Answers;
 use super::error::Error;
 use super::groups::Groups;
 use super::listing::Listing;
@@ -45,6 +46,7 @@ pub(super) struct Known {
     pub(super) partitions: tokio::sync::Mutex<Option<Remembered<Partitions>>>,
     pub(super) topics: tokio::sync::Mutex<Option<Remembered<Listed>>>,
     pub(super) groups: Groups,
+    pub(super) canary: tokio::sync::Mutex<Answers>,
     /// A start of the broker, and the topics that held nothing from before they were made when it
     /// was asked.
     clean: Mutex<(String, BTreeSet<String>)>,

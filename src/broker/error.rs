@@ -149,6 +149,12 @@ impl Error {
         )
     }
 
+    /// The broker could not write to its disk.
+    pub(crate) fn is_storage_failure(&self) -> bool {
+        let signs = ["(os error ", "I/O error", "IO error", "WAL"];
+        matches!(self, Self::Refused { words, .. } if signs.iter().any(|sign| words.contains(sign)))
+    }
+
     /// The topic exists.
     pub const fn is_already_exists(&self) -> bool {
         matches!(

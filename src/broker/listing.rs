@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rivven_fsm::cluster::canary;
 use rivven_fsm::retention::Millis;
 use tokio::time::Instant;
 
@@ -29,12 +30,15 @@ struct Content {
 }
 
 impl Listing {
-    /// A listing of these topics.
+    /// A listing of these topics, without the operator's own.
     pub(super) fn of(topics: impl IntoIterator<Item = (String, Option<TopicState>)>) -> Self {
         let listing = Self::default();
         {
             let mut content = listing.content();
-            for (name, state) in topics {
+            for (name, state) in topics
+                .into_iter()
+                .filter(|(name, _)| !canary::is_reserved(name))
+            {
                 let entry = state.map(|state| content.shared(state));
                 content.topics.insert(name, entry);
             }

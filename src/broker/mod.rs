@@ -11,17 +11,19 @@
 //! |---|---|
 //! | `text`, `secrets`, `error`, `token`, `pem`, `tls` | what is said, believed and kept secret |
 //! | `budget`, `footprint`, `stream`, `connection`, `login` | one connection of the client protocol |
-//! | `access`, `request`, `descriptions`, `topic_changes`, `record_requests` | where a broker is, and what it can be asked |
+//! | `access`, `request`, `descriptions`, `topic_changes`, `record_requests`, `canary_requests` | where a broker is, and what it can be asked |
 //! | `session`, `caller`, `sessions` | calls over the client protocol |
 //! | `worker`, `http`, `admin` | calls over HTTP |
 //! | `remembered`, `listing`, `groups`, `brokers` | all brokers, and what each answered last |
-//! | `health`, `topics`, `retention`, `controller` | what the operator does with them |
+//! | `health`, `topics`, `retention`, `controller`, `canary` | what the operator does with them |
 
 mod access;
 mod admin;
 mod brokers;
 mod budget;
 mod caller;
+mod canary;
+mod canary_requests;
 pub mod capabilities;
 mod connection;
 mod controller;
@@ -56,6 +58,7 @@ pub use access::{Access, BrokerAddress};
 pub use admin::Member;
 pub use brokers::Brokers;
 pub use caller::CallObserver;
+pub(crate) use canary::CanaryTopic;
 pub use capabilities::{as_reported, capabilities, capabilities_of};
 pub use descriptions::TopicState;
 pub use error::Error;

@@ -39,6 +39,11 @@ pub(super) fn is_known(key: &str, value: &str) -> bool {
 
 /// Whether the broker takes the name, and should.
 pub fn check_name(topic: &str) -> Result<(), String> {
+    if rivven_fsm::cluster::canary::is_reserved(topic) {
+        return Err(format!(
+            "{topic:?} is reserved for the operator; choose another name"
+        ));
+    }
     if RESERVED.contains(&topic) {
         return Err(format!(
             "{topic:?} is a directory of the broker's own; choose another name"

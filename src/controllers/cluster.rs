@@ -6,14 +6,14 @@ use std::time::Instant;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::cluster::{Step, decide, retry_after, step_failed};
+use rivven_fsm::cluster::{Step, decide_with_canary, retry_after, step_failed};
 use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind};
 
 use super::context::{AFTER_REFUSAL, Context, ReconcileError};
 use crate::api::RivvenCluster;
 use crate::execute::{StepError, report};
-use crate::observe::ClusterView;
+use crate::observe::{ClusterView, canary};
 use crate::process::clusters::ClusterFacts;
 
 const KIND: Kind = Kind::Cluster;
@@ -30,7 +30,8 @@ pub(super) async fn reconcile(
     };
     let now = ctx.now();
     let view = ctx.observer.cluster(&cluster, now).await?;
-    let mut decision = decide(&view.observation, now);
+    let canary = canary::observe(&ctx.observer, &cluster, &view.observation).await;
+    let mut decision = decide_with_canary(&view.observation, &canary, now);
     if let Some(enforcement) = ctx.observer.enforcement(&cluster, &view.observation) {
         decision = enforcement.tell(decision);
     }
@@ -101,10 +102,16 @@ async fn run_steps<'a>(
         if ran.refused && matches!(step, Step::Scale { replicas: 0, .. }) {
             break;
         }
-        let outcome = ctx
-            .executor
-            .cluster_step(cluster, view, ctx.observer.brokers(), step)
-            .await;
+        let outcome = if let Step::RecordCanary(state) = step {
+            // Later writes, and the next reconcile, need the new `resourceVersion`.
+            let outcome = ctx.executor.record_canary(cluster, state).await;
+            ctx.wrote(cluster.meta());
+            outcome
+        } else {
+            ctx.executor
+                .cluster_step(cluster, view, ctx.observer.brokers(), step)
+                .await
+        };
         ctx.tell_step(KIND, cluster, None, step.name(), &outcome)
             .await;
         match outcome {

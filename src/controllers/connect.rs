@@ -133,7 +133,9 @@ async fn record(
     decision: &Decision<Step>,
 ) -> Result<(), StepError> {
     let decision =
-        &Warning::CREDENTIALS_IN_SPEC.report(decision.clone(), &risks::credentials(&connect.spec));
+        Warning::SINK_LOSES_RECORDS.report(decision.clone(), &risks::losses(&connect.spec));
+    let decision =
+        &Warning::CREDENTIALS_IN_SPEC.report(decision, &risks::credentials(&connect.spec));
     let status = report::connect(connect, &view.observation, decision, ctx.now());
     ctx.record(
         KIND,

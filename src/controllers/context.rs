@@ -11,7 +11,7 @@ use kube::Resource;
 use kube::core::object::HasStatus;
 use kube::runtime::controller::Action;
 use rivven_fsm::warning::Warning;
-use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase};
+use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 use super::backoff::{Backoffs, Panics};
 use super::faults::Faults;
 use super::retention::Retentions;
+use super::triggers::ClusterChanges;
 use super::turns::{Turn, Turns};
 use crate::execute::{Executor, StepError, status};
 use crate::names;
@@ -50,6 +51,8 @@ pub struct Context {
     pub(super) backoffs: Backoffs,
     pub(super) faults: Faults,
     pub(super) panics: Panics,
+    /// The clusters whose canary shows something new.
+    pub(super) canaries: ClusterChanges,
     injects_panics: bool,
     pub(super) retentions: Retentions,
     turns: Turns,
@@ -107,6 +110,7 @@ impl Context {
             retentions,
             turns,
             panics: Panics::default(),
+            canaries: ClusterChanges::new(),
             injects_panics: false,
             written: Mutex::default(),
             clock,
@@ -266,7 +270,10 @@ impl Context {
         let refusal = decision
             .condition(ConditionType::SpecAccepted)
             .filter(|accepted| {
-                accepted.status == ConditionStatus::False && !says(before, accepted)
+                // Every upgrade passes through the check of its image.
+                accepted.status == ConditionStatus::False
+                    && accepted.reason != Reason::CheckingImage
+                    && !says(before, accepted)
             });
         let warnings: Vec<&Condition> = Warning::ALL
             .iter()

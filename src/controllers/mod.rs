@@ -6,6 +6,7 @@
 
 mod backoff;
 mod blind;
+mod canary;
 mod cluster;
 mod connect;
 mod context;

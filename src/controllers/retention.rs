@@ -12,8 +12,10 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::retention::{Expired, Schedule};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
+use super::canary;
 use super::context::{Context, ReconcileError};
 use crate::api::RivvenCluster;
 use crate::execute::StepError;
@@ -24,6 +26,8 @@ use crate::observe::retention::RetentionTarget;
 const READERS: usize = 2;
 /// How many pages of a cluster are read before what expired is deleted, and others have their turn.
 const PAGES: usize = 100;
+/// How long a write to the canary topic counts as proof that the disk is not full.
+const WRITABLE_FOR: Duration = Duration::from_secs(1);
 
 /// What is known of each cluster.
 pub(super) struct Retentions {
@@ -112,12 +116,13 @@ async fn look(
             .await;
     }
     let mut failed = weigh(ctx, target, schedule, grace).await.err();
+    let mut writable = None;
     let mut answers = std::pin::pin!(ctx.observer.aged(target, schedule.questions(grace)));
     while let Some((question, answer)) = answers.next().await {
         match answer {
             Ok(answer) => {
                 let expired = schedule.learn(&question, &answer);
-                failed = delete(ctx, target, schedule, expired)
+                failed = delete(ctx, (cluster, &mut writable), target, schedule, expired)
                     .await
                     .err()
                     .or(failed);
@@ -126,10 +131,16 @@ async fn look(
         }
     }
     while let Some(expired) = schedule.answered() {
-        failed = delete(ctx, target, schedule, Some(expired))
-            .await
-            .err()
-            .or(failed);
+        failed = delete(
+            ctx,
+            (cluster, &mut writable),
+            target,
+            schedule,
+            Some(expired),
+        )
+        .await
+        .err()
+        .or(failed);
     }
     schedule.over(grace);
     failed.map_or(Ok(()), Err)
@@ -161,8 +172,10 @@ async fn weigh(
     Ok(())
 }
 
+/// `writable`: when the broker last accepted a write.
 async fn delete(
     ctx: &Context,
+    (cluster, writable): (&RivvenCluster, &mut Option<Instant>),
     target: &RetentionTarget,
     schedule: &mut Schedule,
     expired: Option<Expired>,
@@ -170,11 +183,18 @@ async fn delete(
     let Some(Expired { topic, offsets }) = expired else {
         return Ok(());
     };
-    if let Err(error) = ctx
-        .executor
-        .delete_expired(ctx.observer.brokers(), target, &topic, &offsets)
-        .await
-    {
+    let deleted = async {
+        // Closes the race with a disk that has just filled: after a deletion the broker would accept
+        // records again, and lose them at its next start.
+        if writable.is_none_or(|at| at.elapsed() > WRITABLE_FOR) {
+            canary::write(ctx, cluster).await?;
+            *writable = Some(Instant::now());
+        }
+        ctx.executor
+            .delete_expired(ctx.observer.brokers(), target, &topic, &offsets)
+            .await
+    };
+    if let Err(error) = deleted.await {
         schedule.forget(&topic);
         return Err(error);
     }

@@ -31,7 +31,7 @@ use super::context::{Context, ReconcileError};
 use super::isolation::isolated;
 use super::triggers::{AclChanges, Cluster, ClusterChanges, Topic, Woken, wake};
 use super::watches::{Scope, Watch, Watches};
-use super::{cluster, connect, jobs, retention, topic, turns};
+use super::{canary, cluster, connect, jobs, retention, topic, turns};
 use crate::observe::Caches;
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
@@ -84,7 +84,20 @@ impl Start {
             let beat = |what: &str| health.register(format!("{what} of {place}"), SILENCE);
             let beat_of = |kind: Kind| beat(&format!("{kind} controller"));
             let woken = opened.woken;
-            controllers.push(self.retention(opened.clusters.store.clone(), beat("retention")));
+            let store = &opened.clusters.store;
+            controllers.push(self.periodic(
+                store,
+                config(),
+                retention::reconcile,
+                beat("retention"),
+            ));
+            // Without a limit, so that slow brokers delay the check of no other.
+            controllers.push(self.periodic(
+                store,
+                Config::default(),
+                canary::reconcile,
+                beat("canaries"),
+            ));
             controllers.push(self.clusters(
                 opened.clusters,
                 woken.clusters,
@@ -129,6 +142,7 @@ impl Start {
         woken: Woken<Cluster>,
         heartbeat: Heartbeat,
     ) -> BoxFuture<'static, ()> {
+        let canaries = changed(&self.ctx.canaries, watch.store.clone());
         let (ctx, changes) = (Arc::clone(&self.ctx), self.clusters.clone());
         let events = watch.events.inspect(move |event| match event {
             Ok(watcher::Event::Delete(gone)) => {
@@ -144,6 +158,7 @@ impl Start {
             .with_config(config())
             .reconcile_on(woken)
             .reconcile_on(self.acls.clusters())
+            .reconcile_on(canaries)
             .graceful_shutdown_on(self.stopped())
             .run(
                 isolated(Kind::Cluster, cluster::reconcile),
@@ -153,22 +168,23 @@ impl Start {
         drive(controller, heartbeat).boxed()
     }
 
-    fn retention(&self, store: Store<Cluster>, heartbeat: Heartbeat) -> BoxFuture<'static, ()> {
-        let all = store.clone();
-        let changed = move |cluster: Option<(&str, &str)>| match cluster {
-            Some((namespace, name)) => vec![ObjectRef::new(name).within(namespace)],
-            None => all
-                .state()
-                .iter()
-                .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
-                .collect(),
-        };
-        let controller = Controller::for_stream(futures::stream::pending(), store)
-            .with_config(config())
-            .reconcile_on(self.clusters.dependents(changed))
+    /// Of work that is repeated for each cluster, apart from its reconciles.
+    fn periodic<F>(
+        &self,
+        store: &Store<Cluster>,
+        config: Config,
+        reconcile: fn(Arc<Cluster>, Arc<Context>) -> F,
+        heartbeat: Heartbeat,
+    ) -> BoxFuture<'static, ()>
+    where
+        F: Future<Output = Result<Action, ReconcileError>> + Send + 'static,
+    {
+        let controller = Controller::for_stream(futures::stream::pending(), store.clone())
+            .with_config(config)
+            .reconcile_on(changed(&self.clusters, store.clone()))
             .graceful_shutdown_on(self.stopped())
             .run(
-                isolated(Kind::Cluster, retention::reconcile),
+                isolated(Kind::Cluster, reconcile),
                 cluster::back_off,
                 Arc::clone(&self.ctx),
             );
@@ -275,6 +291,19 @@ impl Start {
         let stop = self.stop.clone();
         async move { stop.requested().await }
     }
+}
+
+/// The clusters themselves that `changes` reports.
+fn changed(changes: &ClusterChanges, all: Store<Cluster>) -> Woken<Cluster> {
+    let find = move |cluster: Option<(&str, &str)>| match cluster {
+        Some((namespace, name)) => vec![ObjectRef::new(name).within(namespace)],
+        None => all
+            .state()
+            .iter()
+            .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
+            .collect(),
+    };
+    changes.dependents(find).boxed()
 }
 
 fn config() -> Config {

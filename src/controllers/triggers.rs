@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
+use rivven_fsm::Reason;
 use tokio::sync::broadcast;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -19,7 +20,7 @@ use crate::names;
 use crate::observe::acls::{GATHERED_FOR, is_accepted};
 use crate::observe::packed::Packed;
 use crate::observe::pod::incarnation;
-use crate::observe::{Caches, compare, serves};
+use crate::observe::{Caches, canary, compare, serves};
 
 /// How many changes of clusters a slow reader may be behind before it looks at everything.
 const BACKLOG: usize = 1024;
@@ -131,7 +132,11 @@ impl ClusterChanges {
             found.metadata.uid,
             found.metadata.deletion_timestamp,
             status.and_then(|s| s.phase),
-            status.map(serves),
+            (
+                status.map(serves),
+                canary::are_records_gone(found),
+                canary::has_reason(found, &[Reason::RecordsGone, Reason::WritesRefused])
+            ),
             found.spec.allowed_namespaces,
             found.annotations().get(names::ADOPTABLE_TOPICS)
         );
@@ -153,6 +158,14 @@ impl ClusterChanges {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .retain(|(of, _), _| *of != key);
+        // As in `changed`.
+        let _ = self.sender.send((namespace, name));
+    }
+
+    /// Reports a change that no object shows.
+    pub(super) fn wake(&self, cluster: &ObjectMeta) {
+        let [namespace, name] =
+            [&cluster.namespace, &cluster.name].map(|part| part.clone().unwrap_or_default());
         // As in `changed`.
         let _ = self.sender.send((namespace, name));
     }

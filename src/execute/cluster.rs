@@ -7,7 +7,7 @@ use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions, Pr
 use kube::core::Request;
 use kube::{Api, ResourceExt};
 use rivven_fsm::cluster::quantity;
-use rivven_fsm::cluster::{Leadership, Object, Restored, Step, members};
+use rivven_fsm::cluster::{Leadership, Object, Restored, Step, canary, members};
 use serde_json::{Value, json};
 
 use super::{Executor, StepError, apply};
@@ -31,7 +31,10 @@ impl Executor {
         step: &Step,
     ) -> Result<String, StepError> {
         match step {
-            Step::AddFinalizer | Step::Apply(_) => self.may_write()?,
+            Step::AddFinalizer
+            | Step::Apply(_)
+            | Step::CreateCanary { .. }
+            | Step::RecordCanary(_) => self.may_write()?,
             _ => self.may_act().await?,
         }
         self.claims_stay(&cluster.namespace().unwrap_or_default(), view, step)
@@ -81,6 +84,11 @@ impl Executor {
                 uid,
                 restored,
             } => {
+                // No backup has the canary topic.
+                if cluster.annotations().contains_key(names::CANARY) {
+                    self.record_canary(&mut cluster.clone(), &canary::State::default())
+                        .await?;
+                }
                 let mark = json!({ names::RESTORING: null });
                 let patch = json!({ "metadata": { "uid": uid, "annotations": mark } });
                 self.merge::<PersistentVolumeClaim>(&namespace, claim, patch)
@@ -104,6 +112,10 @@ impl Executor {
                 Ok(format!("volume claim {claim} adopted"))
             }
             Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
+            Step::CreateCanary { container } => {
+                self.create_canary(cluster, view, brokers, container).await
+            }
+            Step::RecordCanary(state) => self.record_canary(&mut cluster.clone(), state).await,
             Step::MarkFormed => {
                 let mark = json!({ names::FORMED: cluster.uid() });
                 let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": mark } });

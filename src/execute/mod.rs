@@ -3,6 +3,7 @@
 
 pub(crate) mod apply;
 mod backup;
+mod canary;
 mod cluster;
 mod connect;
 mod error;

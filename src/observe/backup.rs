@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use chrono::{DateTime, NaiveDateTime, SecondsFormat, TimeDelta, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -12,7 +12,7 @@ use kube::core::NamespaceResourceScope;
 use kube::{Api, Resource, ResourceExt};
 use rivven_fsm::backup::{self as fsm, Object, Success};
 use rivven_fsm::cluster::{Prerequisite, Presence};
-use rivven_fsm::schedule;
+use rivven_fsm::{Reason, schedule};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,18 +20,14 @@ use serde_json::Value;
 use super::attempts::{Attempt, has_ended, is_controlled, of_job, outcome};
 use super::caches::Cache;
 use super::key::identity;
+use super::last_backup::{CLOCK_SKEW, LastBackup, confirmed_losses, point_time};
 use super::live::value;
 use super::read_cache::Key;
-use super::{ObserveError, Observer, pod};
-use crate::api::backup::Destination;
-use crate::api::{ClusterRef, RivvenBackup, RivvenBackupSpec};
+use super::{ObserveError, Observer, canary, pod};
+use crate::api::backup::{Destination, Retention};
+use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::names;
 use crate::render::backup as render;
-
-/// How far the clock of a node may be ahead of the operator's.
-const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
-/// How a restore point is named after its time.
-pub(super) const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// What was seen of a backup, and what the steps that may follow write.
 pub struct BackupView {
@@ -57,58 +53,6 @@ struct Said {
     gaps: u64,
     #[serde(default)]
     protected: Vec<String>,
-}
-
-/// A success, as the annotation [`names::LAST_BACKUP`] has it.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct LastBackup {
-    #[serde(flatten)]
-    pub(crate) success: Success,
-    /// The restore points with records that the broker has lost, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) protected: Vec<String>,
-}
-
-impl LastBackup {
-    pub(super) fn of(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
-        let noted = backup.annotations().get(names::LAST_BACKUP)?;
-        serde_json::from_str::<Self>(noted).ok()?.checked(now)
-    }
-
-    /// Users can write the annotation and create pods. A success in the future would silence the
-    /// alert for missing backups until then.
-    fn checked(mut self, now: DateTime<Utc>) -> Option<Self> {
-        let Success {
-            until,
-            at,
-            records,
-            bytes,
-            gaps,
-            ..
-        } = self.success;
-        let past = DateTime::UNIX_EPOCH..=now + CLOCK_SKEW;
-        let fits_status = i64::try_from(records.max(bytes).max(gaps)).is_ok();
-        self.protected.retain(|point| point_time(point).is_some());
-        (past.contains(&until) && past.contains(&at) && fits_status).then_some(self)
-    }
-}
-
-/// The restore points whose loss a person has confirmed.
-pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
-    let confirmed = backup.annotations().get(names::CONFIRM_LOSS);
-    let points = confirmed
-        .into_iter()
-        .flat_map(|points| points.split(','))
-        .map(str::trim);
-    points.filter(|point| point_time(point).is_some()).collect()
-}
-
-fn point_time(point: &str) -> Option<DateTime<Utc>> {
-    Some(
-        NaiveDateTime::parse_from_str(point, POINT_NAME)
-            .ok()?
-            .and_utc(),
-    )
 }
 
 /// The pods of a backup, by what became of them.
@@ -167,7 +111,17 @@ impl Observer {
                 problems: spec.problems(name),
                 unsupported: self.without_backups(namespace, &spec.cluster_ref.name),
             },
-            cluster: self.referred(namespace, &ClusterRef::from(&spec.cluster_ref)),
+            // The records of a broker that refuses writes can still be saved.
+            cluster: canary::referred_despite(
+                self,
+                namespace,
+                &spec.cluster_ref,
+                &[
+                    Reason::RecordsGone,
+                    Reason::MembershipLost,
+                    Reason::WritesRefused,
+                ],
+            ),
             prerequisites: self.credentials_for(namespace, &spec.destination).await?,
             objects: Vec::new(),
             noted: noted.map(|last| last.success),
@@ -193,10 +147,7 @@ impl Observer {
         };
         let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
         if spec.schedule.is_some() && is_over {
-            desired.insert(
-                Object::CronJob,
-                render::confirming(&input, &confirmed_losses(backup)),
-            );
+            desired.insert(Object::CronJob, self.cron_job(backup, &input));
             let found = self.object(&self.caches.cron_jobs, namespace, &object);
             live.extend(found.await?.map(|found| (Object::CronJob, found)));
         } else if let Some(cron_job) = &cron_job {
@@ -232,6 +183,25 @@ impl Observer {
             live,
         };
         Ok((view, protected))
+    }
+
+    /// No restore point is deleted while the records of the cluster are gone.
+    fn cron_job(&self, backup: &RivvenBackup, input: &render::Input<'_>) -> Value {
+        let mut spec = backup.spec.clone();
+        let cluster = self
+            .caches
+            .clusters
+            .get(input.namespace, &spec.cluster_ref.name);
+        if cluster.is_some_and(|cluster| cluster.0.as_ref().is_ok_and(canary::are_records_gone)) {
+            spec.retention = Retention::default();
+        }
+        render::confirming(
+            &render::Input {
+                spec: &spec,
+                ..*input
+            },
+            &confirmed_losses(backup),
+        )
     }
 
     /// What stands in the way of any backup of the cluster, and of any restore.

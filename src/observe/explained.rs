@@ -22,6 +22,8 @@ const GRACE: Duration = Duration::from_secs(3);
 /// How long something must be missing before a refusal counts as lasting: a quota counts a pod that
 /// has just stopped for a while yet, and refuses the one that takes its place.
 const LASTING: Duration = Duration::from_secs(10);
+/// How long the kubelet may take to create a container before its Events are read.
+const CREATING: Duration = Duration::from_secs(30);
 /// How soon Events are read again.
 const AGAIN: Duration = Duration::from_secs(10);
 /// How long an object is remembered for which nothing is missing any more.
@@ -90,10 +92,17 @@ impl Missed {
             .stateful_set
             .as_ref()
             .filter(|set| !set.deleting && observed.deletion.is_none())?;
-        observed
+        if !observed
             .brokers
             .iter()
-            .find(|broker| is_missing(broker, set))?;
+            .any(|broker| is_missing(broker, set))
+        {
+            let mut pods = observed
+                .brokers
+                .iter()
+                .filter_map(|broker| broker.pod.as_ref());
+            return pods.any(is_creating).then_some(AGAIN);
+        }
         let missing_for = self.all().get(&set.uid)?.since.elapsed();
         Some(if missing_for < GRACE { GRACE } else { AGAIN })
     }
@@ -117,6 +126,9 @@ impl Observer {
             if is_missing(broker, set) {
                 broker.missing = self.why_no_pod(cluster, &set.uid, broker.ordinal).await;
             }
+            if let Some(pod) = &mut broker.pod {
+                self.explain_start(cluster.namespace, pod).await;
+            }
             let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
                 continue;
             };
@@ -133,6 +145,23 @@ impl Observer {
                 }
                 _ => self.missed.forget(&claim.uid),
             }
+        }
+    }
+
+    /// Adds why the kubelet does not create the container, which the pod's status leaves out.
+    pub(super) async fn explain_start(&self, namespace: &str, pod: &mut fsm::Pod) {
+        if !is_creating(pod) {
+            return self.missed.forget(&pod.uid);
+        }
+        if self.missed.note(&pod.uid).0 < CREATING {
+            return;
+        }
+        let explained = self.explain(namespace, &pod.uid).await;
+        if let Some(message) =
+            explained.and_then(|explained| why_no_container(&explained.events.ok()?))
+        {
+            let reason = "ContainerCreating".to_owned();
+            pod.container = fsm::Container::Waiting { reason, message };
         }
     }
 
@@ -225,6 +254,32 @@ fn why_no_pod(events: &[Event], pod: &str) -> Option<String> {
             .is_some_and(|note| note.split(' ').any(|word| word == pod))
     };
     newest(events, is_about).and_then(refusal)
+}
+
+fn is_creating(pod: &fsm::Pod) -> bool {
+    let waits = match &pod.container {
+        fsm::Container::Waiting { reason, .. } => {
+            matches!(reason.as_str(), "ContainerCreating" | "PodInitializing")
+        }
+        container => *container == fsm::Container::Unreported,
+    };
+    waits && pod.unschedulable.is_none() && !pod.terminating
+}
+
+/// The newest Warning, unless the pod has made progress since.
+fn why_no_container(events: &[Event]) -> Option<String> {
+    let is_warning = |event: &Event| event.type_.as_deref() == Some("Warning");
+    let counts = |event: &Event| match event.reason.as_deref() {
+        Some("FailedScheduling") => false,
+        Some("SuccessfulAttachVolume" | "Pulling" | "Pulled") => true,
+        _ => is_warning(event),
+    };
+    let event = newest(events, counts).filter(|event| is_warning(event))?;
+    Some(format!(
+        "{}: {}",
+        event.reason.as_ref()?,
+        redact::without(event.note.as_ref()?, &[])
+    ))
 }
 
 /// Why a volume is not made: what failed, or else whom it waits for.

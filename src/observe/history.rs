@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::compare;
+use super::upgrade::UpgradeFrom;
 use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{as_reported, capabilities, capabilities_of};
@@ -150,6 +151,7 @@ pub(super) struct History {
     /// The last revision that every broker ran well on.
     pub(super) proven: Option<Revision>,
     halt: Option<Halt>,
+    pub(super) upgrade_from: Option<UpgradeFrom>,
     /// The annotations of the live pod template, where there is one.
     notes: Option<Value>,
     /// None of the brokers is to run: they are stopped while their volumes grow.
@@ -169,6 +171,7 @@ impl History {
             accepted: read(set, names::ACCEPTED_SPEC).filter(Revision::is_within_limits),
             proven: read(set, names::PROVEN_SPEC).filter(Revision::is_within_limits),
             halt: read(set, names::HALTED),
+            upgrade_from: read(set, names::UPGRADE_FROM),
             // The API server leaves out what is empty: there is a template, and nothing is noted on
             // it.
             notes: set

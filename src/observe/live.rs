@@ -128,7 +128,7 @@ impl Observer {
                 .policies
                 .get(namespace, &name)
                 .map(|found| value(found.as_ref())),
-            Object::RestoreJob => caches
+            Object::RestoreJob | Object::ImageCheckJob => caches
                 .jobs
                 .get(namespace, &name)
                 .map(|found| value(found.as_ref())),
@@ -348,6 +348,7 @@ fn identity(cluster: &str, object: Object) -> (&'static str, String) {
         Object::ClientService => ("v1", names::client_service(cluster)),
         Object::PodDisruptionBudget => ("policy/v1", names::disruption_budget(cluster)),
         Object::NetworkPolicy => ("networking.k8s.io/v1", names::network_policy(cluster)),
+        Object::ImageCheckJob => ("batch/v1", names::image_check(cluster)),
         Object::RestoreJob => ("batch/v1", names::restore(cluster)),
         Object::StatefulSet => ("apps/v1", names::stateful_set(cluster)),
         Object::ExternalService(ordinal) => ("v1", names::external_service(cluster, ordinal)),

@@ -10,12 +10,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::names::{FINALIZER, REMEMBERED};
+use crate::names::{CANARY, FINALIZER, REMEMBERED};
+
+/// New annotations go here, because the length of [`REMEMBERED`] is part of its public type.
+fn keys() -> impl Iterator<Item = &'static str> {
+    REMEMBERED.into_iter().chain([CANARY])
+}
 
 /// Those of these annotations that must be remembered.
 pub fn of(annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let entry = |key: &&str| Some(((*key).to_owned(), annotations.get(*key)?.clone()));
-    REMEMBERED.iter().filter_map(entry).collect()
+    let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
+    keys().filter_map(entry).collect()
 }
 
 /// Gives an object, as it was read, the annotations back that somebody replaced.
@@ -36,7 +41,7 @@ pub(super) fn recall(object: &mut Value) {
     if let Some(annotations) = annotations.as_object_mut() {
         for (key, value) in copy
             .into_iter()
-            .filter(|(key, _)| REMEMBERED.contains(&key.as_str()))
+            .filter(|(key, _)| keys().any(|remembered| remembered == key))
         {
             annotations.entry(key).or_insert(value);
         }

@@ -104,6 +104,12 @@ pub fn incarnation(pod: &Pod) -> Option<&str> {
     container.container_id.as_deref()
 }
 
+/// When the running container started.
+pub(super) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
+    let running = container_status(pod)?.state.as_ref()?.running.as_ref()?;
+    running.started_at.as_ref().map(time)
+}
+
 fn container_status(pod: &Pod) -> Option<&ContainerStatus> {
     pod.status
         .as_ref()?

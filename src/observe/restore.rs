@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
+use rivven_fsm::Reason;
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::restore::{self as fsm, Outcome};
 use serde::Deserialize;
@@ -13,8 +14,8 @@ use serde_json::Value;
 
 use super::attempts::{Attempt, is_complete, of_job, outcome};
 use super::key::identity;
-use super::{ObserveError, Observer, pod};
-use crate::api::{ClusterRef, RivvenRestore};
+use super::{ObserveError, Observer, canary, pod};
+use crate::api::RivvenRestore;
 use crate::names;
 use crate::render::publish;
 
@@ -61,7 +62,12 @@ impl Observer {
                 problems: spec.problems(name),
                 unsupported: self.without_backups(namespace, &spec.cluster_ref.name),
             },
-            cluster: self.referred(namespace, &ClusterRef::from(&spec.cluster_ref)),
+            cluster: canary::referred_despite(
+                self,
+                namespace,
+                &spec.cluster_ref,
+                &[Reason::RecordsGone],
+            ),
             prerequisites: Vec::new(),
             job: None,
             noted,

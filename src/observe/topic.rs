@@ -10,7 +10,7 @@ use rivven_fsm::{Reason, topic as fsm};
 use super::caches::progress::{Scope, place};
 use super::key::ClusterKey;
 use super::live::Keys;
-use super::{Observer, pod};
+use super::{Observer, canary, pod};
 use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus, RivvenTopic};
 use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{
@@ -153,6 +153,15 @@ impl Observer {
         let Some((address, incarnation)) = &cluster.broker else {
             return (fsm::Reported::NotAsked, None);
         };
+        if let Some(why) = Box::pin(canary::obstacle(
+            self,
+            &address.namespace,
+            &topic.spec.cluster_ref.name,
+        ))
+        .await
+        {
+            return (fsm::Reported::Unknown { why }, None);
+        }
         let (replicates, token) = (cluster.replicates, cluster.token.as_ref());
         let mark = topic.annotations().get(names::TOPIC_MARK);
         // Without a mark the operator never asked the broker to make it for this object.

@@ -6,6 +6,7 @@ pub mod backup;
 mod cluster;
 pub mod connect;
 mod generation;
+pub(crate) mod image_check;
 mod input;
 mod metadata;
 mod pod;

@@ -29,7 +29,7 @@ pub const NOTES: [&str; 4] = [
     names::RULES,
     names::USERS,
 ];
-const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The template of the StatefulSet. A change of anything in it is a new revision, so it holds only

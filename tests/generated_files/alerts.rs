@@ -76,6 +76,36 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
             },
             Alert {
+                name: "RivvenRecordsGone",
+                severity: "critical",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"}) == 1"#,
+                wait: "0m",
+                summary: "Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without its records",
+                description: "Its status names the commands that restore them, or confirm the loss.",
+                section: "records-are-gone",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="RecordsGone"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"} 1"#,
+                ],
+            },
+            Alert {
+                name: "RivvenWritesRefused",
+                severity: "critical",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"}) == 1"#,
+                wait: "0m",
+                summary: "Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes",
+                description: "Raise storage.size or restart the broker. Delete no records before that.",
+                section: "a-disk-fills",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="WritesRefused"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"} 1"#,
+                ],
+            },
+            Alert {
                 name: "RivvenDiskUsageHigh",
                 severity: "warning",
                 expr: "max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes) > 0.85",

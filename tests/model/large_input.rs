@@ -108,6 +108,19 @@ async fn ten_thousand_patterns_on_ten_thousand_topics() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_most_connectors_on_the_most_workers() {
+    let world = with_topics(10_000).await;
+    let sinks = sinks(|sink| vec![format!("{}-{sink:02}*", "*a".repeat(55)); 5]);
+    let source = |nth| json!({ "name": format!("s{nth}"), "connector": "datagen", "topic": "t" });
+    let sources: Vec<Value> = (0..100).map(source).collect();
+    world.sim.apply(connect(
+        &json!({ "replicas": 99, "sources": sources, "sinks": sinks }),
+    ));
+    settles_in_short_polls(&world, "200 connectors on 99 workers").await;
+    assert_eq!(world.status(CONNECTS, "p")["running"], "200/200");
+}
+
+#[tokio::test(start_paused = true)]
 async fn more_matches_than_a_config_map_holds_are_reported_and_stop_no_worker() {
     let world = with_topics(10_000).await;
     let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);

@@ -32,6 +32,7 @@ mod login;
 mod memory;
 mod missing_pods;
 mod monitoring;
+mod one_broker;
 mod oracles;
 mod panics;
 mod restore;

@@ -324,11 +324,16 @@ async fn a_broker_whose_claim_was_deleted_is_not_stopped() {
     assert_eq!(pods(&world), before);
     assert_eq!(status(&world)["phase"], "Degraded", "{:#}", status(&world));
 
-    // Whoever wants an empty volume stops the broker.
+    // Whoever wants an empty volume stops the broker, and confirms the loss.
     world
         .sim
         .delete("pods", "default", "rivven-x-0", &json!({}))
         .unwrap();
+    until(&world, "the loss", |status| {
+        status["reason"] == "RecordsGone"
+    })
+    .await;
+    world.annotate("rivvenclusters.rivven.io", "x", "rivven.io/canary", None);
     until(&world, "begun anew", |status| {
         status["phase"] == "Ready" && status["storage"] == "2Gi"
     })

@@ -103,3 +103,40 @@ async fn source_ranges_follow_the_spec_and_those_of_others_stay() {
         });
     assert_eq!(after(json!({ "annotations": { "a": "b" } })).await, ranges);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sinks_with_which_the_released_worker_loses_records_are_named() {
+    let world = one_of_each().await;
+    let sink = |(name, connector, start)| {
+        json!({
+            "name": name, "connector": connector, "startOffset": start, "topics": ["t"], "consumerGroup": name,
+            "config": { "bucket": "b", "url": "http://receiver" },
+        })
+    };
+    let sinks = [
+        ("a", "s3", "earliest"),
+        ("b", "gcs", "earliest"),
+        ("c", "azure-blob", "earliest"),
+        ("d", "http", "earliest"),
+        ("e", "stdout", "latest"),
+        ("f", "stdout", "earliest"),
+    ]
+    .map(sink);
+    world
+        .sim
+        .apply(connect(&json!({ "version": "0.0.22", "sinks": sinks })));
+    world.settle().await.unwrap();
+    let reported = || condition(&world.status(CONNECTS, "p"), "SinksReliable");
+    let message = reported()["message"].to_string();
+    println!("{message}");
+    for named in ["sinks[a, b, c]: ", "sinks[d]: ", "sinks[e]: "] {
+        assert!(message.contains(named), "{message}");
+    }
+    assert_eq!(world.warnings("SinkLosesRecords"), 1);
+    assert_eq!(world.phase(CONNECTS, "p"), "Ready");
+    world.sim.apply(connect(
+        &json!({ "image": "example.org/own-worker", "sinks": sinks }),
+    ));
+    world.settle().await.unwrap();
+    assert!(reported().is_null());
+}

@@ -6,12 +6,13 @@ pub mod admission;
 pub mod decide;
 mod deleted_claims;
 pub mod facts;
+pub mod image_check;
 pub mod plan;
 mod retry;
 pub mod step;
 
 pub use admission::{Candidate, admit};
-pub use decide::{decide, retry_after, step_failed};
+pub use decide::{decide, decide_with_canary, retry_after, step_failed};
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;
 pub use plan::{Plan, formation, storage};

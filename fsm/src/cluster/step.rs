@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 
-use super::facts::{Move, Object, Restored};
+use super::facts::{Move, Object, Restored, canary};
 use crate::reason::Reason;
 
 /// A partition and the broker that is to lead it.
@@ -145,6 +145,12 @@ pub enum Step {
     },
     /// Nothing is left for the operator to do, so the object may go.
     RemoveFinalizer,
+    /// Creates the canary topic and writes a record to it, if the broker still runs in this container.
+    CreateCanary {
+        container: String,
+    },
+    /// Records on the cluster what the canary shows.
+    RecordCanary(canary::State),
 }
 
 impl Step {
@@ -183,6 +189,8 @@ impl Step {
             Self::KeepVolume { .. } => "KeepVolume",
             Self::DeleteVolume { .. } => "DeleteVolume",
             Self::RemoveFinalizer => "RemoveFinalizer",
+            Self::CreateCanary { .. } => "CreateCanary",
+            Self::RecordCanary(_) => "RecordCanary",
         }
     }
 
@@ -222,6 +230,8 @@ impl Step {
             | Self::AdoptVolume { .. }
             | Self::Bootstrap { .. }
             | Self::MarkFormed
+            | Self::CreateCanary { .. }
+            | Self::RecordCanary(_)
             | Self::ElectLeaders { .. }
             | Self::HaltRollout { .. }
             | Self::ExpandVolume { .. }

@@ -398,7 +398,10 @@ impl World {
                     .for_each(|broker| broker.claim = None);
             }
             // All goes well: nothing is halted, and no growth refused.
-            Step::HaltRollout { .. } | Step::TryExpansion { .. } => {}
+            Step::HaltRollout { .. }
+            | Step::TryExpansion { .. }
+            | Step::CreateCanary { .. }
+            | Step::RecordCanary(_) => {}
         }
         self.settle(self.now);
     }

@@ -405,6 +405,8 @@ fn in_words(step: &Step) -> Option<String> {
         Step::AddFinalizer
         | Step::RemoveFinalizer
         | Step::MarkFormed
+        | Step::CreateCanary { .. }
+        | Step::RecordCanary(_)
         | Step::ReleaseVolume { .. }
         | Step::RecordMoves { .. }
         | Step::RecordEmpty { .. }

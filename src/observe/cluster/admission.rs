@@ -3,7 +3,9 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
+use rivven_fsm::Cause;
 use rivven_fsm::cluster as fsm;
+use rivven_fsm::cluster::admission::version_key;
 
 use super::brokers::Reported;
 use super::references::References;
@@ -41,6 +43,7 @@ pub(super) fn choose(
     references: &References<'_>,
     reported: &Reported,
     allowed: &Allowed,
+    image_check: Option<&Cause>,
     input: &render::Input<'_>,
     now: DateTime<Utc>,
 ) -> Chosen {
@@ -86,6 +89,10 @@ pub(super) fn choose(
         halted: halt.as_ref().map(|halt| halt.message.clone()),
         ..candidate(stored, reported, &requested)
     });
+    let admission = match (admission, image_check) {
+        (fsm::Admission::Accepted, Some(refusal)) => fsm::Admission::Kept(vec![refusal.clone()]),
+        (admission, _) => admission,
+    };
     let in_force = match &admission {
         fsm::Admission::Accepted => Some(requested.clone()),
         fsm::Admission::Kept(_) => accepted.clone().map(Box::new),
@@ -145,13 +152,29 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
         },
         moves: stored.moves.clone(),
         provisioned_bytes: provisioned(&reported.brokers),
-        forced_version: stored
-            .cluster
-            .annotations()
-            .get(names::FORCE_VERSION)
-            .cloned(),
+        forced_version: undone_upgrade(stored, reported).or_else(|| {
+            stored
+                .cluster
+                .annotations()
+                .get(names::FORCE_VERSION)
+                .cloned()
+        }),
         ..fsm::Candidate::first(spec, requested.capabilities())
     }
+}
+
+/// The requested version, if it goes back from one that is known to have never started.
+fn undone_upgrade(stored: &Stored<'_>, reported: &Reported) -> Option<String> {
+    let [fsm::Broker { pod: Some(pod), .. }] = &reported.brokers[..] else {
+        return None;
+    };
+    let (history, version) = (&stored.history, stored.cluster.spec.release());
+    let never_started = match &history.upgrade_from {
+        Some(from) => from.allows(version, pod),
+        None => stored.is_first_pod && pod.has_started() == Some(false),
+    };
+    let goes_back = version_key(version) < version_key(stored.running().spec.release());
+    (never_started && goes_back).then(|| version.to_owned())
 }
 
 /// The partitions of brokers that are not noted to be one cluster yet. While the first broker,

@@ -17,6 +17,7 @@ use crate::observe::history::{self, Revision};
 use crate::observe::key::ClusterKey;
 use crate::observe::ours;
 use crate::observe::pod::RESTARTED;
+use crate::observe::upgrade::UpgradeFrom;
 use crate::{names, render};
 
 /// What the spec in force asks for. Empty while none is, and in a deletion.
@@ -56,10 +57,20 @@ impl Observer {
             stored.stateful_set.as_ref(),
             &reported.brokers,
         );
+        let versions = (stored.running().spec.release(), revision.spec.release());
+        let upgrade_from = UpgradeFrom::next(
+            stored.history.upgrade_from.as_ref(),
+            versions,
+            &reported.brokers,
+        );
         // It must outlive the operator.
         for object in [Object::ConfigMap, Object::StatefulSet] {
             if let Some(object) = objects.get_mut(&object) {
                 history::carry(object, revision, proven, chosen.halt.as_ref());
+                if let Some(from) = &upgrade_from {
+                    object["metadata"]["annotations"][names::UPGRADE_FROM] =
+                        json!(json!(from).to_string());
+                }
             }
         }
         let remains = remains(stored, chosen.storage_bytes);

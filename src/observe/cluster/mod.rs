@@ -5,6 +5,7 @@
 //! | [`stored`] | what Kubernetes stores of the cluster | for the API server, where a cache does not have it |
 //! | [`references`] | what its specs refer to: the content of Secrets and of each `ConfigMap` | for the API server |
 //! | [`brokers`] | what the brokers say | for them |
+//! | [`image_check`] | whether a new image runs | for the API server, if its pod takes long |
 //! | [`admission`] | the spec in force | |
 //! | [`desired`] | the objects that it asks for | |
 //! | [`objects`], [`volumes`], [`restore`] | how live objects and volumes stand to that | for the API server and the kubelets |
@@ -17,6 +18,7 @@ mod admission;
 mod brokers;
 mod dependents;
 mod desired;
+mod image_check;
 mod objects;
 mod references;
 mod restore;
@@ -79,7 +81,16 @@ impl Observer {
 
         let hashes = references.hashes(stored.own_set());
         let input = self.input(&stored, &hashes);
-        let chosen = choose(&stored, &references, &reported, &self.allowed, &input, now);
+        let checked = Box::pin(image_check::observe(self, &stored, &input, now)).await?;
+        let chosen = choose(
+            &stored,
+            &references,
+            &reported,
+            &self.allowed,
+            checked.refusal.as_ref(),
+            &input,
+            now,
+        );
         let mut desired = self.desired(&stored, &reported, &chosen, &input);
 
         let monitor = self.cluster_monitor(stored.key, &mut desired.objects).await;
@@ -87,6 +98,12 @@ impl Observer {
             .compared(&stored, &references, &reported, &chosen, &desired)
             .await?;
         compared.add(Object::ServiceMonitor, monitor);
+        checked.add(
+            chosen.admission.refusals(),
+            stored.key.uid,
+            &mut desired,
+            &mut compared,
+        );
         let restoring = self
             .restoring(&stored, &chosen, &input, &mut desired, &mut compared)
             .await?;
@@ -132,6 +149,26 @@ impl Observer {
         }
     }
 
+    /// Whether a pod is still there whose restart a person asked for regardless of windows.
+    fn restarts_now(&self, stored: &Stored<'_>, reported: &Reported) -> bool {
+        let annotations = stored.cluster.annotations();
+        let asked = annotations.get(names::RESTARTED_AT);
+        let is_urgent = asked.is_some() && annotations.get(names::RESTART_NOW) == asked;
+        let mut pods = reported
+            .brokers
+            .iter()
+            .filter_map(|broker| self.pod(stored.key, broker.ordinal));
+        pods.any(|pod| {
+            let is_set = |key| {
+                pod.annotations()
+                    .get(key)
+                    .is_some_and(|value| value == "true")
+            };
+            (is_set(names::RESTART) && is_set(names::RESTART_NOW))
+                || (is_urgent && pod.annotations().get(names::RESTARTED_AT) != asked)
+        })
+    }
+
     /// What all stages found.
     fn view(
         &self,
@@ -158,7 +195,11 @@ impl Observer {
                 .annotations()
                 .get(names::ADOPT_VOLUMES)
                 .is_some_and(|value| value == "true"),
-            windows: spec.windows(),
+            windows: if self.restarts_now(&stored, &reported) {
+                Vec::new()
+            } else {
+                spec.windows()
+            },
             min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
             replicas: spec.replicas,
             rebalance: spec.rebalance,

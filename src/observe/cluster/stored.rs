@@ -13,7 +13,7 @@ use crate::broker::{Freshness, capabilities};
 use crate::observe::history::{History, Revision};
 use crate::observe::key::ClusterKey;
 use crate::observe::live::{is_foreign, value};
-use crate::observe::{ObserveError, Observer, certificate, moves, pod};
+use crate::observe::{ObserveError, Observer, canary, certificate, moves, pod};
 use crate::{names, render};
 
 /// What Kubernetes stores of a cluster.
@@ -38,6 +38,8 @@ pub(super) struct Stored<'a> {
     pub(super) unsupported: Vec<String>,
     /// The replicas that are noted to be on the move.
     pub(super) moves: Vec<fsm::Move>,
+    /// No pod has used the volume of broker 0 before its current one.
+    pub(super) is_first_pod: bool,
 }
 
 impl Observer {
@@ -63,6 +65,7 @@ impl Observer {
             key,
             stateful_set,
             requested: history.requested(cluster),
+            is_first_pod: history.proven.is_none() && self.is_first_pod(cluster).unwrap_or(false),
             unsupported: if history.accepted.is_none() {
                 self.without_restore(&cluster.spec)
             } else {
@@ -76,6 +79,21 @@ impl Observer {
             moves: noted.map(|note| moves::parse(note)).unwrap_or_default(),
             live_set,
         })
+    }
+
+    /// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound
+    /// to a rescued volume, but then the cluster has had a canary.
+    fn is_first_pod(&self, cluster: &RivvenCluster) -> Option<bool> {
+        let key = ClusterKey::of(cluster);
+        let claim = self
+            .caches
+            .claims
+            .get(key.namespace, &names::claim(key.name, 0))?;
+        let later = pod::time(&self.pod(key, 0)?.creation_timestamp()?)
+            - pod::time(&claim.creation_timestamp()?);
+        let has_run =
+            canary::recorded(cluster).created || cluster.annotations().contains_key(names::FORMED);
+        Some(later.num_seconds() <= 2 && !has_run)
     }
 
     /// What stands in the way of a cluster that is to begin with a backup.

@@ -11,9 +11,9 @@ use super::view::{ConnectView, sink_id, source_id};
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenConnect, RivvenTopic};
 use crate::broker::topic_config;
-use crate::observe::Observer;
 use crate::observe::caches::progress::place;
 use crate::observe::key::{ClusterKey, ConnectKey};
+use crate::observe::{Observer, canary};
 
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
@@ -45,6 +45,9 @@ impl Observer {
         let Some((address, incarnation)) = &view.broker else {
             return Err("no broker runs".to_owned());
         };
+        if let Some(why) = canary::obstacle(self, home, name).await {
+            return Err(why);
+        }
         let listing = self
             .brokers
             .topics(address, incarnation, *replicates, view.token.as_ref())

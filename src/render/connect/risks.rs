@@ -2,26 +2,11 @@
 
 use serde_json::Value;
 
+use super::translate::{RELEASED_IMAGE, is_credential, is_newer};
 use crate::api::RivvenConnectSpec;
+use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::broker::without_secrets;
 
-/// How the names of credentials end, in lower case and without separators.
-const CREDENTIALS: [&str; 14] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "token",
-    "apikey",
-    "accesskey",
-    "accountkey",
-    "secretkey",
-    "privatekey",
-    "credentials",
-    "credentialsjson",
-    "authorization",
-    "cookie",
-];
 /// How many fields a message names.
 const MOST_NAMED: usize = 10;
 
@@ -48,9 +33,46 @@ pub(crate) fn credentials(spec: &RivvenConnectSpec) -> Vec<String> {
     found
 }
 
-pub(super) fn is_credential(key: &str) -> bool {
-    let key = key.to_ascii_lowercase().replace(['_', '-', '.'], "");
-    CREDENTIALS.iter().any(|ending| key.ends_with(ending))
+/// The sinks with which the released worker loses records. A mirror has it under another registry.
+pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
+    let name = spec
+        .image
+        .rsplit('/')
+        .next()
+        .and_then(|name| name.split([':', '@']).next());
+    if name != RELEASED_IMAGE.rsplit('/').next() || is_newer(&spec.image, &spec.version) {
+        return Vec::new();
+    }
+    let loss = |has: fn(&SinkConnector) -> bool, what: &str| {
+        let sinks = spec.sinks.iter().filter(|sink| sink.enabled && has(sink));
+        let names: Vec<&str> = sinks.map(|sink| sink.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "sinks[{}]: the released worker (0.0.22) {what}",
+                names.join(", ")
+            )
+        })
+    };
+    let losses = [
+        loss(
+            |sink| {
+                matches!(
+                    sink.connector.as_str(),
+                    "s3" | "gcs" | "azure-blob" | "object-storage"
+                )
+            },
+            "overwrites its own objects, and commits the offsets of the lost records",
+        ),
+        loss(
+            |sink| matches!(sink.connector.as_str(), "http" | "http-webhook"),
+            "skips records while the receiver is unavailable",
+        ),
+        loss(
+            |sink| sink.start_offset == StartOffset::Latest,
+            "skips new records of topics with several partitions under startOffset: latest, so set startOffset: earliest",
+        ),
+    ];
+    losses.into_iter().flatten().collect()
 }
 
 fn find<'a>(path: &mut Vec<&'a str>, value: &'a Value, found: &mut Vec<String>) {

@@ -7,7 +7,6 @@ use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
-use super::risks::is_credential;
 use super::text::{Node, escaped};
 use crate::api::RivvenConnectSpec;
 use crate::api::common::release;
@@ -70,6 +69,23 @@ const LAST_LOOKED_AT: semver::Version = semver::Version::new(0, 0, 22);
 const NUMBERS: &[&str] = &["port", "server_id"];
 /// The longest name of a key in a Secret.
 const KEY_LIMIT: usize = 253;
+/// How the names of credentials end, in lower case and without separators.
+const CREDENTIALS: [&str; 14] = [
+    "password",
+    "passwd",
+    "passphrase",
+    "secret",
+    "token",
+    "apikey",
+    "accesskey",
+    "accountkey",
+    "secretkey",
+    "privatekey",
+    "credentials",
+    "credentialsjson",
+    "authorization",
+    "cookie",
+];
 /// Placeholders of a topic's pattern.
 const PLACEHOLDERS: &[&str] = &["database", "schema", "table"];
 
@@ -303,7 +319,7 @@ pub fn lacking(spec: &RivvenConnectSpec) -> Vec<String> {
 }
 
 /// Whether the worker is of a release after the last that was looked at.
-fn is_newer(image: &str, version: &str) -> bool {
+pub(super) fn is_newer(image: &str, version: &str) -> bool {
     let version = semver::Version::parse(release(image, version).trim_start_matches('v'));
     version.is_ok_and(|version| version > LAST_LOOKED_AT)
 }
@@ -549,6 +565,11 @@ fn sink_needs(connector: &str) -> &'static [&'static str] {
         "s3" => &["bucket"],
         _ => &[],
     }
+}
+
+pub(super) fn is_credential(key: &str) -> bool {
+    let key = key.to_ascii_lowercase().replace(['_', '-', '.'], "");
+    CREDENTIALS.iter().any(|ending| key.ends_with(ending))
 }
 
 fn required(config: &Node, keys: &[&str]) -> Result<(), Cause> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rivven_fsm::cluster::canary::is_reserved;
 use rivven_operator::broker::{Access, BrokerAddress};
 use rivven_protocol::{
     DeleteRecordsResult, MessageData, Request, Response, TopicConfigDescription, TopicConfigValue,
@@ -84,6 +85,8 @@ struct Inner {
     /// Every request of the client protocol, changes and questions.
     asked: Mutex<usize>,
     down: Mutex<bool>,
+    /// The error with which every write is refused.
+    write_error: Mutex<Option<String>>,
     /// The dashboard shows nothing.
     closed: Mutex<bool>,
     /// What happens to the nth change, and whose session ends with it.
@@ -109,6 +112,7 @@ impl Fleet {
             calls: Mutex::default(),
             asked: Mutex::default(),
             down: Mutex::default(),
+            write_error: Mutex::default(),
             closed: Mutex::default(),
             fault: Mutex::default(),
             refused: Mutex::default(),
@@ -128,7 +132,7 @@ impl Fleet {
         slow.insert(namespace.to_owned(), answer);
     }
 
-    /// What every broker holds, by pod.
+    /// What every broker holds, by name, without the canary topics.
     pub fn topics(&self) -> BTreeMap<String, Topic> {
         self.0
             .disks
@@ -136,6 +140,7 @@ impl Fleet {
             .unwrap()
             .values()
             .flat_map(|disk| disk.topics.clone())
+            .filter(|(name, _)| !is_reserved(name))
             .collect()
     }
 
@@ -215,6 +220,16 @@ impl Fleet {
             log.shown().map(|(offset, _)| offset).collect(),
             log.records.iter().map(|(offset, _)| *offset).collect(),
         )
+    }
+
+    /// Refuses every write with this error, or no longer.
+    pub fn refuse_writes(&self, error: Option<&str>) {
+        *self.0.write_error.lock().unwrap() = error.map(str::to_owned);
+    }
+
+    /// Every disk comes back blank.
+    pub fn wipe(&self) {
+        self.0.disks.lock().unwrap().clear();
     }
 
     /// While down, brokers accept nothing, although their pods look well.
@@ -335,6 +350,20 @@ impl Inner {
                 .for_each(|topic| topic.config = defaults());
             disk.logs.values_mut().for_each(|log| log.low = 0);
         }
+        if let (Request::Publish { .. } | Request::CreateTopic { .. }, Some(message)) =
+            (&request, self.write_error.lock().unwrap().clone())
+        {
+            return Some(Response::Error { message });
+        }
+        // Tests count the requests for their own topics. Those for the canary show in its records.
+        if let Request::CreateTopic { name: topic, .. }
+        | Request::GetMetadata { topic }
+        | Request::Publish { topic, .. }
+        | Request::DeleteRecords { topic, .. } = &request
+            && is_reserved(topic)
+        {
+            return Some(disk.serve(request));
+        }
         let mut fault = None;
         *self.asked.lock().unwrap() += 1;
         if let Some(write) = write(&request) {
@@ -405,6 +434,19 @@ impl Disk {
                 message: String::new(),
             },
             Request::Ping => Response::Pong,
+            Request::Publish { topic, .. } => {
+                self.topics.entry(topic.clone()).or_insert_with(|| Topic {
+                    partitions: 1,
+                    config: defaults(),
+                });
+                let log = self.logs.entry((topic, 0)).or_default();
+                log.records.push((log.next, 0));
+                log.next += 1;
+                Response::Published {
+                    offset: log.next - 1,
+                    partition: 0,
+                }
+            }
             Request::ListTopics => Response::Topics {
                 topics: self.topics.keys().cloned().collect(),
             },

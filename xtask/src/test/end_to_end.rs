@@ -17,7 +17,12 @@ const ALONE: &str = "alone::";
 /// How many of the others run at a time. Most of their time they wait.
 const SIDE_BY_SIDE: usize = 8;
 /// The files whose tests take minutes begin first, or all would wait for them at the end.
-const LONG: [&str; 3] = ["storage::", "monitoring::", "certificates::"];
+const LONG: [&str; 4] = [
+    "storage::",
+    "one_broker::",
+    "monitoring::",
+    "certificates::",
+];
 /// The file of clients that are not in the cluster's network.
 const FROM_OUTSIDE: &str = "external::";
 /// The files of those that need workers of connects, which take long to build.

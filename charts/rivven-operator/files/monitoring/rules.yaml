@@ -29,6 +29,24 @@ groups:
           summary: 'Replicas of cluster {{ $labels.namespace }}/{{ $labels.name }} are out of sync'
           description: 'The next broker that fails may take partitions offline. See the log of the broker that is behind, and its disk.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+      - alert: RivvenRecordsGone
+        expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"}) == 1'
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without its records'
+          description: 'Its status names the commands that restore them, or confirm the loss.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+      - alert: RivvenWritesRefused
+        expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"}) == 1'
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes'
+          description: 'Raise storage.size or restart the broker. Delete no records before that.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
       - alert: RivvenDiskUsageHigh
         expr: 'max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes) > 0.85'
         for: 10m

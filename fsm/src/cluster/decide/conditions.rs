@@ -86,7 +86,7 @@ pub fn spec_accepted(decision: Decision<Step>, refusals: &[Cause]) -> Decision<S
             "the spec is in force",
         );
     };
-    let decision = if refusals.iter().any(waits_for_secret) {
+    let decision = if refusals.iter().any(is_unwatched) {
         decision.look_again_in(retry::PREREQUISITE)
     } else {
         decision
@@ -103,9 +103,12 @@ pub fn spec_accepted(decision: Decision<Step>, refusals: &[Cause]) -> Decision<S
     )
 }
 
-/// No watch reports a Secret.
-fn waits_for_secret(refusal: &Cause) -> bool {
-    refusal.reason == Reason::PrerequisiteMissing || is_about_certificate(refusal)
+/// No watch reports a Secret, or that the pod of a Job takes too long.
+fn is_unwatched(refusal: &Cause) -> bool {
+    matches!(
+        refusal.reason,
+        Reason::PrerequisiteMissing | Reason::CheckingImage
+    ) || is_about_certificate(refusal)
 }
 
 const fn is_about_certificate(refusal: &Cause) -> bool {
@@ -119,6 +122,14 @@ const fn is_about_certificate(refusal: &Cause) -> bool {
 fn with_refusal_as_reason(mut decision: Decision<Step>, refusals: &[Cause]) -> Decision<Step> {
     if let (Some(refusal), Phase::Ready) = (refusals.first(), decision.phase) {
         decision.reason = refusal.reason;
+        if matches!(
+            refusal.reason,
+            Reason::CheckingImage | Reason::ImageCheckFailed
+        ) {
+            // These say themselves what is in force.
+            decision.message.clone_from(&refusal.message);
+            return decision;
+        }
         decision.message = format!(
             "{}; the last accepted spec is in force: {}",
             refusal.message, decision.message

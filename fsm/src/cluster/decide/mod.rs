@@ -7,6 +7,7 @@
 mod availability;
 mod conditions;
 mod fullness;
+mod outages;
 mod parts;
 mod phases;
 
@@ -15,13 +16,15 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use crate::cluster::deleted_claims;
+use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{Admission, Broker, Observation};
-use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
+use crate::cluster::plan::{Plan, canary, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{Blocked, ConditionType, Decision};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
+use crate::window::Window;
 use availability::Availability;
 use conditions::decision_for_phase;
 pub use parts::{PARTS, Part, PartRule, Plans};
@@ -44,6 +47,38 @@ pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         }
     };
     deleted_claims::keep_brokers_running(decision, observed)
+}
+
+/// As [`decide()`], with what the canary shows.
+pub fn decide_with_canary(
+    observed: &Observation,
+    canary: &Canary,
+    now: DateTime<Utc>,
+) -> Decision<Step> {
+    if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
+        return decide(observed, now);
+    }
+    let decision = if canary.refusal().is_some() {
+        // A window spares clients a downtime, and they have one already.
+        let frees_disk = observed.windows.iter().any(|window| window.frees_disk);
+        let windows = vec![Window::always_open(frees_disk)];
+        decide(
+            &Observation {
+                windows,
+                ..observed.clone()
+            },
+            now,
+        )
+    } else {
+        decide(observed, now)
+    };
+    let mut decision = outages::report(decision, observed, canary);
+    decision.steps = [
+        canary::steps(observed, canary, &decision.steps),
+        decision.steps,
+    ]
+    .concat();
+    decision
 }
 
 /// Brings the objects, then the brokers, to the spec in force.

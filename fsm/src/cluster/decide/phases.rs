@@ -174,6 +174,7 @@ const EXPANSION: &[Reason] = &[
 
 const FAULTS: &[Reason] = &[
     Reason::PodRefused,
+    Reason::PodCannotStart,
     Reason::ImagePullFailed,
     Reason::ContainerConfigError,
     Reason::CrashLoop,

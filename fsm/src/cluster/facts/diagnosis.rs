@@ -178,6 +178,13 @@ fn waiting_failure(pod: &Pod, reason: &str, message: &str) -> Option<(Reason, St
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
             Reason::ContainerConfigError
         }
+        // The kubelet reports the cause in an Event, which the operator puts here.
+        "ContainerCreating" if !message.is_empty() => {
+            return Some((
+                Reason::PodCannotStart,
+                format!("its pod cannot start: {message}"),
+            ));
+        }
         "CrashLoopBackOff" => return Some((Reason::CrashLoop, last_exit(pod))),
         _ => return None,
     };

@@ -3,6 +3,7 @@
 
 pub mod attempts;
 pub mod broker;
+pub mod canary;
 pub mod diagnosis;
 pub mod members;
 pub mod objects;

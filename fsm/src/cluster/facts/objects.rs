@@ -31,6 +31,8 @@ pub enum Object {
     Ingress,
     /// `ServiceMonitor` `rivven-{name}`, by which Prometheus finds the brokers.
     ServiceMonitor,
+    /// Job `rivven-{name}-image`, which runs a new image before the only broker stops for it.
+    ImageCheckJob,
 }
 
 impl Object {
@@ -46,12 +48,12 @@ impl Object {
         Self::StatefulSet,
     ];
 
-    /// Access for clients from outside, or for Prometheus. No broker needs it, so it blocks
-    /// nothing.
+    /// Access for clients from outside, or for Prometheus; also the check of an image. No broker needs
+    /// it, so it blocks nothing.
     pub const fn is_external_access(self) -> bool {
         matches!(
             self,
-            Self::ExternalService(_) | Self::Ingress | Self::ServiceMonitor
+            Self::ExternalService(_) | Self::Ingress | Self::ServiceMonitor | Self::ImageCheckJob
         )
     }
 
@@ -64,7 +66,7 @@ impl Object {
             Self::HeadlessService | Self::ClientService | Self::ExternalService(_) => "Service",
             Self::PodDisruptionBudget => "PodDisruptionBudget",
             Self::NetworkPolicy => "NetworkPolicy",
-            Self::RestoreJob => "Job",
+            Self::RestoreJob | Self::ImageCheckJob => "Job",
             Self::StatefulSet => "StatefulSet",
             Self::Ingress => "Ingress",
             Self::ServiceMonitor => "ServiceMonitor",

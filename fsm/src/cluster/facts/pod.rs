@@ -109,6 +109,16 @@ impl Pod {
         self.gone_by.is_some_and(|by| now - by > STOPPED_WITHIN)
     }
 
+    /// Whether its container has ever started. `None`: its kubelet has not reported.
+    pub const fn has_started(&self) -> Option<bool> {
+        match self.container {
+            _ if self.restarts > 0 || self.last_exit.is_some() => Some(true),
+            Container::Running | Container::Terminated => Some(true),
+            Container::Unreported if self.unschedulable.is_none() => None,
+            Container::Unreported | Container::Waiting { .. } => Some(false),
+        }
+    }
+
     /// It starts, and nothing has gone wrong so far.
     pub fn is_starting(&self) -> bool {
         let container_starts = match &self.container {

@@ -2,6 +2,7 @@
 //! and answers with a [`Plan`]; nothing is carried over from the last reconcile.
 
 mod answer;
+pub(super) mod canary;
 pub mod deletion;
 pub mod formation;
 pub mod objects;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod brokers;
+mod canary;
 mod connects;
 mod formation;
 mod restore;

@@ -17,6 +17,7 @@ mod login;
 mod manual;
 mod model;
 mod monitoring;
+mod one_broker;
 mod operator;
 mod own_objects;
 mod postgres;

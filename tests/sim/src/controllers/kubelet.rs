@@ -36,6 +36,8 @@ pub enum Behaviour {
     Forbidden(String),
     /// Does not end when it is asked to: it is there until its grace period is over.
     Stubborn,
+    /// Stays in `ContainerCreating`, as when its volume cannot be mounted.
+    Creating,
 }
 
 pub(super) fn behaviour(nodes: &Nodes, pod: &Value) -> Behaviour {
@@ -44,6 +46,9 @@ pub(super) fn behaviour(nodes: &Nodes, pod: &Value) -> Behaviour {
         .iter()
         .rev()
         .find_map(|rule| rule(pod))
+        .or_else(|| {
+            (pod["spec"]["containers"][0]["args"][0] == "--version").then_some(Behaviour::Ends)
+        })
         .unwrap_or_default()
 }
 
@@ -299,6 +304,7 @@ fn advance(
             "ImagePullBackOff",
             "Back-off pulling image: not found".to_owned(),
         )),
+        (Behaviour::Creating, _) => Some(("ContainerCreating", String::new())),
         (Behaviour::ConfigError(why), _) => Some(("CreateContainerConfigError", why.clone())),
         _ => None,
     };

@@ -249,13 +249,5 @@ fn remaining(next: &NextRestart<'_>, ordinal: u32) -> Option<Duration> {
 }
 
 fn no_window(next: &NextRestart<'_>) -> Option<String> {
-    let now = next.observed.seen_at;
-    match window::opens_in(&next.observed.windows, now) {
-        Some(wait) if wait.is_zero() => None,
-        Some(wait) => {
-            let opens = (now + wait).format("%Y-%m-%d %H:%M UTC");
-            Some(format!("the next maintenance window opens at {opens}"))
-        }
-        None => Some("no maintenance window ever opens".to_owned()),
-    }
+    window::next_opening(&next.observed.windows, next.observed.seen_at)
 }

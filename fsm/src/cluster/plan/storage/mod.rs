@@ -7,6 +7,7 @@
 mod auto_expand;
 mod claims;
 
+use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet, quantity};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
@@ -122,9 +123,13 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         );
         return Some(Plan::wait_for_brokers(Reason::BrokerSilent, message));
     }
-    let opens_in = window::opens_in(&observed.windows, observed.seen_at);
-    if opens_in.is_none_or(|wait| !wait.is_zero()) {
-        let message = format!("{WHY}, in a maintenance window");
+    // A broker that crashes, perhaps because of its full disk, has no clients to spare.
+    let is_faulty = |broker| matches!(diagnose(broker, observed.seen_at), Health::Faulty(..));
+    if !observed.desired_brokers().all(is_faulty)
+        && let Some(opening) = window::next_opening(&observed.windows, observed.seen_at)
+    {
+        let opens_in = window::opens_in(&observed.windows, observed.seen_at);
+        let message = format!("{WHY}; {opening}");
         return Some(Plan::wait(
             Reason::OutsideMaintenanceWindow,
             message,

@@ -77,6 +77,9 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         ),
         Step::AdoptVolume { claim, .. } => hold!(o.adopt_volumes, "adopted {claim} unasked"),
         Step::Bootstrap { founder } => bootstrap_holds(o, *founder)?,
+        Step::CreateCanary { .. } | Step::RecordCanary(_) => {
+            return Err("a step without a canary".to_owned());
+        }
         Step::MarkFormed => {
             hold!(!o.formed, "marked twice");
             hold!(

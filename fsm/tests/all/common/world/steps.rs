@@ -77,6 +77,9 @@ impl World {
                 self.voters = (0..self.replicas).collect();
                 self.bootstraps += 1;
             }
+            Step::CreateCanary { .. } | Step::RecordCanary(_) => {
+                return Err("this world has no canary".to_owned());
+            }
             Step::MarkFormed => self.formed = true,
             Step::ElectLeaders { leaders } => {
                 for l in leaders {

@@ -1,0 +1,143 @@
+//! Outages that the phases of the rollout and the storage would hide. Each message begins with the
+//! fault, and ends with the command or field that helps.
+
+use super::conditions::{decision_for_phase, progressing};
+use crate::cluster::facts::Observation;
+use crate::cluster::facts::canary::{Canary, Topic};
+use crate::cluster::retry;
+use crate::cluster::step::Step;
+use crate::decision::{ConditionType, Decision};
+use crate::phase::Phase;
+use crate::reason::{Cause, Reason};
+
+/// Reports the outage, if there is one. The steps stay as they are.
+pub fn report(
+    mut decision: Decision<Step>,
+    observed: &Observation,
+    canary: &Canary,
+) -> Decision<Step> {
+    let cluster = format!("{} -n {}", canary.name, canary.namespace);
+    let outage = records_gone(canary, &cluster)
+        .or_else(|| writes_refused(&decision, observed, canary, &cluster))
+        .or_else(|| stopped_and_paused(observed, &cluster));
+    // Whoever reads of the deleted claim can still save the records, and must not restart the broker.
+    if let Some(cause) = outage.filter(|_| decision.reason != Reason::VolumeClaimDeleted) {
+        return degraded(decision, observed, cause);
+    }
+    if let Some(Topic::Unknown { why }) = canary.probe.as_ref().map(|probe| &probe.topic) {
+        decision = decision.look_again_in(retry::PREREQUISITE);
+        let is_ready = decision
+            .condition(ConditionType::Ready)
+            .is_some_and(|ready| ready.status == true.into());
+        if is_ready && canary.recorded.created {
+            let message =
+                format!("broker 0 does not answer requests for the operator's canary topic: {why}");
+            return degraded(
+                decision,
+                observed,
+                Cause::new(Reason::BrokerSilent, message),
+            );
+        }
+    }
+    if let Some(advice) = advice(&decision, observed, canary, &cluster) {
+        decision.message = format!("{}; {advice}", decision.message);
+    }
+    decision
+}
+
+fn records_gone(canary: &Canary, cluster: &str) -> Option<Cause> {
+    let lost_at = canary
+        .probe
+        .as_ref()
+        .and(canary.state().lost_at)?
+        .format("%Y-%m-%d %H:%M UTC");
+    let message = format!(
+        "the records are gone: broker 0 started without them at {lost_at}; {}; to confirm the loss and go on: kubectl annotate rivvencluster {cluster} rivven.io/canary-",
+        how_to_restore(canary)
+    );
+    Some(Cause::new(Reason::RecordsGone, message))
+}
+
+fn how_to_restore(canary: &Canary) -> String {
+    let Some((backup, point)) = &canary.restore_point else {
+        return "no RivvenBackup reports a restore point from before the loss".to_owned();
+    };
+    format!(
+        "to restore the newest restore point from before: kubectl rivven restore {backup} -n {} --point {point} (with --rename OLD=NEW for topics that have new records)",
+        canary.namespace
+    )
+}
+
+fn writes_refused(
+    decision: &Decision<Step>,
+    observed: &Observation,
+    canary: &Canary,
+    cluster: &str,
+) -> Option<Cause> {
+    let error = canary.refusal()?.message;
+    let advice = if observed.paused {
+        format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+    } else {
+        format!(
+            "raise storage.size if the disk is full, or run: kubectl rivven restart {cluster} --now"
+        )
+    };
+    // Such as a volume that cannot grow, or an eviction that is refused.
+    let also = match decision.reason {
+        Reason::AsWanted | Reason::Paused => String::new(),
+        _ => format!("{}; ", decision.message),
+    };
+    let message = format!(
+        "broker 0 refused a write: {error}; until it restarts, new records can be lost; {also}{advice}"
+    );
+    Some(Cause::new(Reason::WritesRefused, message))
+}
+
+fn stopped_and_paused(observed: &Observation, cluster: &str) -> Option<Cause> {
+    let is_stopped = match &observed.stateful_set {
+        Some(set) => set.replicas == 0,
+        None => observed.has_served() && observed.brokers.iter().all(|broker| broker.pod.is_none()),
+    };
+    let message = format!(
+        "no broker runs, and none starts while reconciliation is paused; run: kubectl rivven resume {cluster}"
+    );
+    (observed.paused && is_stopped).then(|| Cause::new(Reason::Paused, message))
+}
+
+fn advice(
+    decision: &Decision<Step>,
+    observed: &Observation,
+    canary: &Canary,
+    cluster: &str,
+) -> Option<String> {
+    Some(match decision.reason {
+        Reason::MembershipLost => format!(
+            "to confirm the loss and form an empty cluster: kubectl annotate rivvencluster {cluster} rivven.io/formed-; {}",
+            how_to_restore(canary)
+        ),
+        Reason::PodCannotStart => format!(
+            "see: kubectl describe pods -n {} -l rivven.io/cluster={}",
+            canary.namespace, canary.name
+        ),
+        Reason::ImagePullFailed if observed.restore.is_none() => {
+            "correct version, image or imagePullSecrets".to_owned()
+        }
+        Reason::OutsideMaintenanceWindow => {
+            format!("to go on now: kubectl rivven restart {cluster} --now")
+        }
+        _ => return None,
+    })
+}
+
+fn degraded(decided: Decision<Step>, observed: &Observation, cause: Cause) -> Decision<Step> {
+    let mut decision = decision_for_phase(observed, Phase::Degraded, cause.clone());
+    for condition in decided.conditions {
+        if decision.condition(condition.kind).is_none() {
+            decision.conditions.push(condition);
+        }
+    }
+    decision.blocked_by = [vec![cause.into()], decided.blocked_by].concat();
+    decision.plan = decided.plan;
+    decision.requeue = decision.requeue.or(decided.requeue);
+    progressing(decision.with_steps(decided.steps))
+}

@@ -1,0 +1,113 @@
+//! The canary: a topic of the operator on a standalone broker, whose own health check says nothing
+//! about its disk. If the topic is missing after a start, the records are gone. If a write to it
+//! fails, so do those of producers.
+
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+
+const TOPIC_PREFIX: &str = "rivven-operator-canary-";
+
+/// The canary topic of the cluster with this uid.
+pub fn topic(cluster_uid: &str) -> String {
+    format!("{TOPIC_PREFIX}{cluster_uid}")
+}
+
+/// Sinks, backups, retention and `RivvenTopic`s leave such topics alone. An adopted volume also has
+/// that of an earlier cluster.
+pub fn is_reserved(topic: &str) -> bool {
+    topic.starts_with(TOPIC_PREFIX)
+}
+
+/// What is recorded on the cluster, so that it outlives the operator's process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct State {
+    /// The broker has had the topic.
+    pub created: bool,
+    /// When the broker first started without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_at: Option<DateTime<Utc>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<Refusal>,
+}
+
+/// The first write that a container of the broker refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    pub container: String,
+    /// The broker's error.
+    pub message: String,
+}
+
+/// Whether the running container has the topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Topic {
+    Found,
+    /// This container never had it.
+    Missing,
+    /// This container had it, so a client has deleted it.
+    Deleted,
+    Unknown {
+        why: String,
+    },
+}
+
+/// What the running container answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub container: String,
+    pub started_at: DateTime<Utc>,
+    pub topic: Topic,
+    /// The error of the first write that it refused.
+    pub refusal: Option<String>,
+}
+
+/// What the canary shows, and what the commands in its messages need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Canary {
+    /// Of the cluster.
+    pub namespace: String,
+    pub name: String,
+    pub recorded: State,
+    /// `None`: the broker is not up, or the cluster has no canary.
+    pub probe: Option<Probe>,
+    /// The backup with the newest restore point from before the loss, and that restore point.
+    pub restore_point: Option<(String, String)>,
+}
+
+impl Canary {
+    /// The recorded state, updated by the probe.
+    pub fn state(&self) -> State {
+        let recorded = self.recorded.clone();
+        let Some(probe) = &self.probe else {
+            return recorded;
+        };
+        let lost_at = match probe.topic {
+            // The volume may have come back.
+            Topic::Found => None,
+            Topic::Missing if recorded.created => recorded.lost_at.or(Some(probe.started_at)),
+            _ => recorded.lost_at,
+        };
+        // A write that succeeds does not end a refusal: it follows a truncated record, and the
+        // broker may drop it at its next start.
+        let earlier = recorded
+            .refusal
+            .filter(|refusal| refusal.container == probe.container);
+        let new = probe.refusal.clone().map(|message| Refusal {
+            container: probe.container.clone(),
+            message,
+        });
+        State {
+            created: recorded.created || probe.topic == Topic::Found,
+            lost_at,
+            refusal: earlier.or(new),
+        }
+    }
+
+    /// The write that the running container has refused, if any.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.probe.as_ref().and(self.state().refusal)
+    }
+}

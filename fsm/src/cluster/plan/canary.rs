@@ -1,0 +1,32 @@
+//! Creates the canary topic, and records what it shows.
+
+use crate::cluster::facts::Observation;
+use crate::cluster::facts::canary::{Canary, State, Topic};
+use crate::cluster::step::Step;
+
+/// The steps to run before the `others`.
+pub fn steps(observed: &Observation, canary: &Canary, others: &[Step]) -> Vec<Step> {
+    let Some(probe) = canary
+        .probe
+        .as_ref()
+        .filter(|_| observed.finalizer && !observed.paused)
+    else {
+        return Vec::new();
+    };
+    let state = canary.state();
+    // A new topic would hide a loss. And a creation that fails must not block a repair.
+    let creates = matches!(probe.topic, Topic::Missing | Topic::Deleted)
+        && state.lost_at.is_none()
+        && state.refusal.is_none()
+        && others.is_empty();
+    let create = creates.then(|| Step::CreateCanary {
+        container: probe.container.clone(),
+    });
+    let state = State {
+        created: state.created || creates,
+        ..state
+    };
+    // After the creation: a topic that is recorded and missing counts as a loss.
+    let record = (state != canary.recorded).then_some(Step::RecordCanary(state));
+    create.into_iter().chain(record).collect()
+}

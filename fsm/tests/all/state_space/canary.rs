@@ -1,0 +1,199 @@
+//! A single broker in every state, with everything that its canary can show, and every state of the
+//! Job that checks an image.
+
+use rivven_fsm::cluster::canary::{Canary, Probe, Refusal, Topic};
+use rivven_fsm::cluster::image_check::ImageCheck;
+use rivven_fsm::cluster::{Container, Observation, Partitions, Step, decide, decide_with_canary};
+use rivven_fsm::{ConditionType, Kind, Phase, Reason};
+
+use crate::common::invariants::sound;
+use crate::common::situations::nightly;
+use crate::common::{State, cluster, now, phases, standalone};
+
+const RUNNING: &str = "running";
+
+fn canaries() -> Vec<Canary> {
+    let unknown = Topic::Unknown {
+        why: "timeout".to_owned(),
+    };
+    let mut probes = vec![None];
+    for topic in [Topic::Found, Topic::Missing, Topic::Deleted, unknown] {
+        for refusal in [None, Some("disk full".to_owned())] {
+            probes.push(Some(Probe {
+                container: RUNNING.to_owned(),
+                started_at: now(),
+                topic: topic.clone(),
+                refusal,
+            }));
+        }
+    }
+    let mut all = Vec::new();
+    for (created, lost_at) in [(false, None), (true, None), (true, Some(now()))] {
+        for refused_by in [None, Some(RUNNING), Some("earlier")] {
+            for probe in &probes {
+                let mut canary = Canary::default();
+                (canary.recorded.created, canary.recorded.lost_at) = (created, lost_at);
+                canary.recorded.refusal = refused_by.map(|container| Refusal {
+                    container: container.to_owned(),
+                    message: "disk full".to_owned(),
+                });
+                canary.probe.clone_from(probe);
+                all.push(canary);
+            }
+        }
+    }
+    all
+}
+
+fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -> Observation {
+    let mut o = cluster(&[state]);
+    (o.capabilities, o.partitions, o.paused) = (standalone(), Partitions::Unreplicated, paused);
+    o.windows.extend(closed.then(|| nightly(now(), 5)));
+    o.storage_bytes *= if grows { 2 } else { 1 };
+    if let Some(claim) = &mut o.brokers[0].claim {
+        claim.deleting = claim_deleted;
+    }
+    o
+}
+
+fn check(o: &Observation, canary: &Canary) {
+    let d = decide_with_canary(o, canary, now());
+    let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{o:#?}\n{canary:#?}\n{d:#?}");
+    // A cluster stays Ready while it gets its canary, or an upgrade of the operator would change its phase.
+    let mut rest = d.clone();
+    if d.phase == Phase::Ready {
+        rest.steps
+            .retain(|step| !matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_)));
+        rest.requeue = d.requeue.filter(|_| canary.recorded.created);
+    }
+    if let Err(rule) = sound(Kind::Cluster, o.recorded, false, &rest) {
+        holds(false, &rule);
+    }
+    let (recorded, probe) = (&canary.recorded, canary.probe.as_ref());
+    let gone = probe.is_some_and(|probe| {
+        (recorded.created && probe.topic == Topic::Missing)
+            || (recorded.lost_at.is_some() && probe.topic != Topic::Found)
+    });
+    let refuses = probe.is_some_and(|probe| {
+        probe.refusal.is_some()
+            || recorded
+                .refusal
+                .as_ref()
+                .is_some_and(|refusal| refusal.container == RUNNING)
+    });
+    if d.reason != Reason::VolumeClaimDeleted {
+        holds(
+            (d.reason == Reason::RecordsGone) == gone,
+            "a loss is reported, and nothing else as one",
+        );
+        holds(
+            (d.reason == Reason::WritesRefused) == (refuses && !gone),
+            "a refusal lasts as long as its container",
+        );
+    }
+    if gone || refuses {
+        holds(d.phase != Phase::Ready, "not Ready");
+        holds(
+            d.unfinished()
+                .is_some_and(|condition| condition.kind == ConditionType::Stalled),
+            "Stalled",
+        );
+    }
+    if recorded.created && probe.is_some_and(|probe| matches!(probe.topic, Topic::Unknown { .. })) {
+        holds(d.phase != Phase::Ready, "unknown is not Ready");
+    }
+    holds(
+        !o.paused || d.steps.is_empty(),
+        "nothing is written while paused",
+    );
+
+    let (mut others, mut exists) = (
+        Vec::new(),
+        recorded.created || probe.is_some_and(|probe| probe.topic == Topic::Found),
+    );
+    for step in &d.steps {
+        match step {
+            Step::CreateCanary { .. } => {
+                holds(!gone, "no new canary hides a loss");
+                exists = true;
+            }
+            Step::RecordCanary(state) => holds(
+                (
+                    state.created,
+                    state.lost_at.is_some(),
+                    state.refusal.is_some(),
+                ) == (exists, gone, refuses),
+                "what is recorded is true",
+            ),
+            other => others.push(other.clone()),
+        }
+    }
+    let mut plain = o.clone();
+    plain.windows.retain(|_| !refuses);
+    holds(
+        others == decide(&plain, now()).steps,
+        "a refusal lifts the windows, and no other guard",
+    );
+}
+
+#[test]
+fn every_state_of_a_single_broker_and_its_canary() {
+    let (canaries, mut visited) = (canaries(), 0);
+    for state in State::ALL {
+        for switches in 0..16 {
+            let mut o = single(state, [1, 2, 4, 8].map(|bit| switches & bit != 0));
+            for recorded in phases().filter(|phase| *phase != Some(Phase::Terminating)) {
+                o.recorded = recorded;
+                for canary in &canaries {
+                    check(&o, canary);
+                    visited += 1;
+                }
+            }
+        }
+    }
+    println!("canary: states: {visited}");
+}
+
+#[test]
+fn the_volume_of_a_broker_that_crashes_grows_outside_the_window() {
+    for (state, stops) in [
+        (State::CrashLoop, true),
+        (State::Starting, false),
+        (State::Well, false),
+    ] {
+        let decision = decide(&single(state, [false, true, true, false]), now());
+        assert_eq!(
+            decision.steps.iter().any(Step::is_disruptive),
+            stops,
+            "{state:?}"
+        );
+    }
+}
+
+#[test]
+fn no_image_passes_whose_container_has_not_run() {
+    let later = now() + chrono::Duration::hours(1);
+    for state in State::ALL {
+        let pod = cluster(&[state]).brokers.remove(0).pod;
+        let runs = pod.as_ref().is_some_and(|pod| pod.ready);
+        let check = pod.map_or(ImageCheck::Pending, |mut pod| {
+            pod.ready_changed = Some(now());
+            if runs {
+                pod.container = Container::Running;
+            }
+            ImageCheck::Started(Box::new(pod))
+        });
+        let expected = match state {
+            State::CrashLoop | State::ImagePull | State::OutdatedBroken => {
+                Some(Reason::ImageCheckFailed)
+            }
+            _ => (!runs).then_some(Reason::CheckingImage),
+        };
+        assert_eq!(
+            check.refusal("image", later).map(|cause| cause.reason),
+            expected,
+            "{state:?}"
+        );
+        assert!(check.refusal("image", now()).is_some(), "{state:?}");
+    }
+}

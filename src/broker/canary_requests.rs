@@ -1,0 +1,119 @@
+//! Requests about the canary topic, and what their answers mean.
+
+use hyper::body::Bytes;
+use rivven_fsm::cluster::canary::Topic;
+use rivven_protocol::{Request as Wire, Response};
+use tokio::time::Instant;
+
+use super::connection::{Connection, unexpected};
+use super::error::Error;
+use super::record_requests::DeleteRecords;
+use super::remembered::FIRST_RETRY;
+use super::request::Request;
+
+/// After how many records the earlier ones are deleted: about twice a day.
+const KEPT: u64 = 1000;
+
+/// Fails with "not found" if the topic does not exist.
+pub(super) struct FindCanary<'a>(pub(super) &'a str);
+
+impl Request for FindCanary<'_> {
+    type Answer = ();
+    const OPERATION: &'static str = "find_canary";
+    const REPEATABLE: bool = true;
+
+    async fn send(&self, connection: &Connection) -> Result<(), Error> {
+        let topic = self.0.to_owned();
+        match connection.exchange(Wire::GetMetadata { topic }).await? {
+            Response::Metadata { .. } => Ok(()),
+            other => Err(unexpected(Self::OPERATION, &other)),
+        }
+    }
+}
+
+/// Writes a record, if the topic exists.
+pub(super) struct WriteCanary<'a>(pub(super) &'a str);
+
+impl Request for WriteCanary<'_> {
+    type Answer = ();
+    const OPERATION: &'static str = "write_canary";
+    const REPEATABLE: bool = true;
+
+    async fn send(&self, connection: &Connection) -> Result<(), Error> {
+        // On the same connection, and so to the same process: publishing creates a missing topic,
+        // which would hide that the broker has just started on an empty volume.
+        FindCanary(self.0).send(connection).await?;
+        let topic = self.0;
+        let record = Wire::Publish {
+            topic: topic.to_owned(),
+            partition: Some(0),
+            key: None,
+            value: Bytes::from_static(b"."),
+            leader_epoch: None,
+        };
+        let offset = match connection.exchange(record).await? {
+            Response::Published { offset, .. } => offset,
+            other => return Err(unexpected(Self::OPERATION, &other)),
+        };
+        if offset > 0 && offset.is_multiple_of(KEPT) {
+            let offsets = &[(0, offset)];
+            // The write has succeeded, and the next deletion makes up for this one.
+            let _ = DeleteRecords { topic, offsets }.send(connection).await;
+        }
+        Ok(())
+    }
+}
+
+/// What one container of a broker has answered.
+#[derive(Default)]
+pub(super) struct Answers {
+    pub(super) container_id: String,
+    pub(super) topic: Option<Topic>,
+    pub(super) refusal: Option<String>,
+    was_found: bool,
+    asked_at: Option<Instant>,
+    /// Whether the last request failed with "not found", if it failed. Once the topic was found, only
+    /// the second failure of a kind counts: the pod's status may not show a restart yet.
+    last_failure: Option<bool>,
+}
+
+impl Answers {
+    pub(super) fn of(container_id: &str) -> Self {
+        Self {
+            container_id: container_id.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Thousands of topics may ask at once, so a failed lookup is not repeated for each.
+    pub(super) fn needs_lookup(&self) -> bool {
+        let is_known = self.was_found || self.topic == Some(Topic::Missing);
+        !is_known && self.asked_at.is_none_or(|at| at.elapsed() >= FIRST_RETRY)
+    }
+
+    pub(super) fn note(&mut self, outcome: &Result<(), Error>) {
+        self.asked_at = Some(Instant::now());
+        let Err(error) = outcome else {
+            (self.topic, self.was_found, self.last_failure) = (Some(Topic::Found), true, None);
+            return;
+        };
+        // Once the topic was found, only writes are sent.
+        let is_refused_write = self.was_found && error.category() == "refused";
+        if is_refused_write || error.is_storage_failure() {
+            self.refusal.get_or_insert_with(|| error.to_string());
+            return;
+        }
+        let repeated =
+            self.last_failure.replace(error.is_not_found()) == Some(error.is_not_found());
+        self.topic = Some(match (error.is_not_found(), self.was_found) {
+            (_, true) if !repeated => return,
+            (true, true) => Topic::Deleted,
+            (true, false) => Topic::Missing,
+            // A broker that throttles its clients works.
+            (false, true) if error.category() == "overloaded" => return,
+            (false, _) => Topic::Unknown {
+                why: error.to_string(),
+            },
+        });
+    }
+}

@@ -1,0 +1,198 @@
+//! The released broker loses its volume, fills its disk and gets a wrong version. The commands in the
+//! status are run as they stand there.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use rivven_e2e::{Place, variable, wait};
+use rivven_operator::api::{Phase, RivvenBackup};
+use serde_json::json;
+use tokio::process::Command;
+
+/// Runs a command line of `kubectl` or of the plugin in the test's namespace.
+async fn run(place: &Place, line: &str) -> Result<String> {
+    let (program, words) = match line.strip_prefix("kubectl rivven ") {
+        Some(words) => (variable("RIVVEN_E2E_PLUGIN")?, words),
+        None => (
+            variable("RIVVEN_BIN")? + "/kubectl",
+            line.trim_start_matches("kubectl "),
+        ),
+    };
+    let mut command = Command::new(program);
+    if !words.contains(" -n ") {
+        command.args(["-n", &place.namespace]);
+    }
+    let output = command.args(words.split(' ')).output().await?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    println!("$ {line}\n{printed}");
+    ensure!(output.status.success(), "{line}: {printed}");
+    Ok(printed)
+}
+
+/// Waits for the reason, and returns the message.
+async fn reported(place: &Place, reason: &str) -> Result<String> {
+    let message = place.cluster_says("x", reason).await?.message;
+    run(place, "kubectl get rivvenclusters -o wide").await?;
+    message.context("a message")
+}
+
+fn command<'a>(message: &'a str, begins: &str) -> Result<&'a str> {
+    let rest = &message[message.find(begins).context(message.to_owned())?..];
+    Ok(rest.split(['(', ';']).next().unwrap_or(rest).trim())
+}
+
+async fn publish(place: &Place, topic: &str, value: &'static str) -> Result<()> {
+    let mut broker = place.connect("rivven-x-0").await?;
+    broker
+        .publish_to_partition(topic, 0, None::<Vec<u8>>, value)
+        .await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn lost_records_are_restored_beside_those_that_were_written_since() -> Result<()> {
+    let place = Place::new("gone").await?;
+    place.cluster("x", json!({})).await?;
+    for topic in ["orders", "audit"] {
+        place.topic(topic, "x", json!({})).await?;
+        place.topic_is(topic, Phase::Ready).await?;
+        publish(&place, topic, "before").await?;
+    }
+    place.backup("x").await?;
+    let backup_says = async |reason: &str| {
+        let has = |backup: Option<RivvenBackup>| {
+            backup?
+                .status
+                .filter(|status| status.reason.as_deref() == Some(reason))
+        };
+        wait::watched(reason, &place.api(), "quickstart", has).await
+    };
+    ensure!(
+        backup_says("AsWanted").await?.records == Some(2),
+        "the canary is not saved"
+    );
+
+    run(
+        &place,
+        "kubectl delete pvc/data-rivven-x-0 pod/rivven-x-0 --wait=false",
+    )
+    .await?;
+    let message = reported(&place, "RecordsGone").await?;
+    ensure!(
+        place
+            .connect("rivven-x-0")
+            .await?
+            .list_topics()
+            .await?
+            .is_empty()
+    );
+    publish(&place, "orders", "since").await?;
+    run(
+        &place,
+        "kubectl create job --from=cronjob/rivven-backup-quickstart empty",
+    )
+    .await?;
+    let protected = backup_says("RecordsGone")
+        .await?
+        .message
+        .context("a message")?;
+    place.operator()?.kill().await?;
+    place.operator()?.leading().await?;
+
+    let restore = command(&message, "kubectl rivven restore")?;
+    run(
+        &place,
+        &format!("{restore} --rename orders=orders-restored"),
+    )
+    .await?;
+    ensure!(reported(&place, "RecordsGone").await? == message);
+    run(&place, command(&message, "kubectl annotate")?).await?;
+    run(&place, command(&protected, "kubectl annotate")?).await?;
+    place.as_wanted("x").await?;
+    backup_says("AsWanted").await?;
+    for topic in ["orders", "audit"] {
+        place.topic_is(topic, Phase::Ready).await?;
+    }
+    for (topic, value) in [
+        ("orders", "since"),
+        ("orders-restored", "before"),
+        ("audit", "before"),
+    ] {
+        ensure!(
+            place.records("rivven-x-0", topic).await? == [value],
+            "{topic}"
+        );
+    }
+    place.done().await
+}
+
+#[tokio::test]
+async fn a_full_disk_is_reported_and_its_repair_waits_for_no_window() -> Result<()> {
+    let place = Place::new("refused-writes").await?;
+    let windows = json!([{ "schedule": "0 3 29 2 *", "durationMinutes": 60 }]);
+    place
+        .cluster("x", json!({ "maintenanceWindows": windows }))
+        .await?;
+    place.as_wanted("x").await?;
+    let mut broker = place.connect("rivven-x-0").await?;
+    let (mut acknowledged, mut refused) = (0, 0);
+    // As a producer that retries: after one refusal, a block may still have room for the small canary.
+    while refused < 5 {
+        match broker
+            .publish_to_partition("orders", 0, None::<Vec<u8>>, vec![b'x'; 500_000])
+            .await
+        {
+            Ok(_) => acknowledged += 1,
+            Err(_) => refused += 1,
+        }
+        ensure!(acknowledged < 2000, "the disk is never full");
+    }
+    let full = Instant::now();
+    let message = reported(&place, "WritesRefused").await?;
+    println!("reported {:.1?} after the disk was full", full.elapsed());
+    ensure!(message.contains("No space left"), "{message}");
+
+    let before = place.pods("x").await?;
+    place
+        .change("x", json!({ "storage": { "size": "640Mi" } }))
+        .await?;
+    place.restarted("x", &before).await?;
+    publish(&place, "orders", "after").await?;
+
+    let before = place.pods("x").await?;
+    ensure!(
+        run(&place, "kubectl rivven restart x")
+            .await?
+            .contains("window opens at")
+    );
+    let message = reported(&place, "OutsideMaintenanceWindow").await?;
+    run(&place, command(&message, "kubectl rivven restart")?).await?;
+    place.restarted("x", &before).await?;
+    ensure!(place.records("rivven-x-0", "orders").await?.len() == acknowledged + 1);
+    place.done().await
+}
+
+#[tokio::test]
+async fn the_broker_stops_only_for_an_image_that_runs() -> Result<()> {
+    let place = Place::new("image").await?;
+    // The kubelet then asks no registry for the image that does not exist.
+    place
+        .cluster("x", json!({ "imagePullPolicy": "Never" }))
+        .await?;
+    place.as_wanted("x").await?;
+    let before = place.pods("x").await?;
+    place.change("x", json!({ "version": "0.0.23" })).await?;
+    reported(&place, "ImageCheckFailed").await?;
+    publish(&place, "orders", "meanwhile").await?;
+    ensure!(place.pods("x").await?["rivven-x-0"] == before["rivven-x-0"]);
+
+    place
+        .change(
+            "x",
+            json!({ "version": "0.0.22", "image": "ghcr.io/hupe1980/rivvend" }),
+        )
+        .await?;
+    place.restarted("x", &before).await?;
+    ensure!(place.records("rivven-x-0", "orders").await? == ["meanwhile"]);
+    place.done().await
+}

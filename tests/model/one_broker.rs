@@ -1,0 +1,563 @@
+//! A single broker: the operator notices what is wrong, and neither causes nor prolongs an outage.
+
+use std::time::Duration;
+
+use rivven_fsm::cluster::canary;
+use rivven_sim::{Behaviour, Fault, VolumeBehaviour};
+use serde_json::{Value, json};
+
+use crate::support::broker::{Topic, defaults};
+use crate::support::cluster::Clustered;
+use crate::support::connects::CONNECTS;
+use crate::support::{
+    Served, World, as_wanted, backup, change, cluster, condition, connect, pods, ready, replace,
+    restarted, restore, status, topic, until,
+};
+
+const CLUSTERS: &str = "rivvenclusters.rivven.io";
+const FULL: &str = "WAL write failed: No space left on device (os error 28)";
+const TYPO: &str = "ghcr.io/hupe1980/rivven:0.0.23";
+
+fn manifest() -> Value {
+    cluster(
+        &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi", "deleteExpired": "AllTopics" } }),
+    )
+}
+
+/// With the resync of a real operator, so that it hides no missing trigger.
+fn operator() -> World {
+    let mut world: World = World::new(1);
+    world.resync = Duration::from_mins(5);
+    world.sim.volumes(VolumeBehaviour::Offline);
+    world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
+    world.start(|_| {});
+    world
+}
+
+async fn running() -> World {
+    let world = operator();
+    world.sim.apply(manifest());
+    ready(&world, 1).await.unwrap();
+    world
+}
+
+async fn restart_operator(world: &mut World) {
+    world.stop();
+    world.start(|_| {});
+    world.settle().await.unwrap();
+}
+
+async fn reports<B: Served>(world: &World<B>, reason: &str) {
+    until(world, reason, |status| status["reason"] == reason).await;
+    world.settle().await.unwrap();
+    assert_eq!(status(world)["reason"], reason);
+}
+
+fn message<B: Served>(world: &World<B>) -> String {
+    status(world)["message"].as_str().unwrap().to_owned()
+}
+
+fn delete<B: Served>(world: &World<B>, resource: &str, name: &str) {
+    world
+        .sim
+        .delete(resource, "default", name, &json!({}))
+        .unwrap();
+}
+
+fn lose_volume<B: Served>(world: &World<B>, ordinal: u32) {
+    delete(
+        world,
+        "persistentvolumeclaims",
+        &format!("data-rivven-x-{ordinal}"),
+    );
+    delete(world, "pods", &format!("rivven-x-{ordinal}"));
+}
+
+fn uid(world: &World, resource: &str, name: &str) -> String {
+    world.sim.get(resource, "default", name).unwrap()["metadata"]["uid"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+async fn back_up<B: Served>(world: &World<B>) {
+    let saved = json!({ "point": "20200101T020000Z", "records": 5, "bytes": 7, "gaps": 0 });
+    world
+        .sim
+        .behave_image("operator:test", Behaviour::EndsWith(0, saved.to_string()));
+    world.sim.apply(backup(
+        &json!({ "schedule": "0 3 * * *", "retention": { "keepLast": 1 } }),
+    ));
+    world.settle().await.unwrap();
+    assert!(prunes(world));
+}
+
+fn prunes<B: Served>(world: &World<B>) -> bool {
+    json!(world.sim.list("cronjobs.batch"))
+        .to_string()
+        .contains("--keep-last")
+}
+
+async fn close_windows(world: &World) {
+    let schedule = (world.sim.now() + chrono::Duration::days(3))
+        .format("0 3 %-d * *")
+        .to_string();
+    change(
+        world,
+        &json!({ "maintenanceWindows": [{ "schedule": schedule, "durationMinutes": 60 }] }),
+    );
+    world.settle().await.unwrap();
+}
+
+async fn fill_disk(world: &World) {
+    world.fleet.refuse_writes(Some(FULL));
+    world.pass(50).await;
+    assert_eq!(status(world)["reason"], "WritesRefused");
+    world.fleet.refuse_writes(None);
+}
+
+async fn mistype_unchecked(world: &World) {
+    world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
+    change(world, &json!({ "version": "0.0.23" }));
+    reports(world, "ImagePullFailed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_reported_until_it_is_confirmed_and_nothing_is_created_or_pruned() {
+    for case in 0..8 {
+        let [blank, with_topics, unseen] = [1, 2, 4].map(|bit| case & bit != 0);
+        let mut world = running().await;
+        if with_topics {
+            world
+                .sim
+                .apply(topic("orders", &json!({ "clusterRef": { "name": "x" } })));
+            world.sim.apply(connect(
+                &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
+            ));
+        }
+        back_up(&world).await;
+        if unseen {
+            world.stop();
+        }
+        if blank {
+            world.fleet.wipe();
+            world.sim.restart_containers("default", "rivven-x-0");
+        } else {
+            lose_volume(&world, 0);
+        }
+        let writes = world.fleet.writes();
+        world.pass(100).await;
+        // Producers create their topics again at once.
+        world.fleet.put(
+            "data-rivven-x-0",
+            "new",
+            Topic {
+                partitions: 1,
+                config: defaults(),
+            },
+        );
+        world.fleet.publish("new", 0, 3, None);
+        restart_operator(&mut world).await;
+        replace(&world, &manifest()).await;
+        world.sim.apply(restore(&json!({})));
+        reports(&world, "RecordsGone").await;
+        assert_eq!(condition(&status(&world), "Stalled")["status"], "True");
+        assert!(
+            message(&world)
+                .contains("kubectl rivven restore b -n default --point 20200101T020000Z")
+        );
+        assert_eq!(world.phase("rivvenrestores.rivven.io", "r"), "Ready");
+        assert_eq!(world.fleet.writes(), writes, "case {case}");
+        assert!(!prunes(&world));
+
+        world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+        reports(&world, "AsWanted").await;
+        assert!(prunes(&world));
+        assert_eq!(world.fleet.writes().len() > writes.len(), with_topics);
+        assert_eq!(world.fleet.read("new", 0).0, [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn several_brokers_that_lose_their_volumes_keep_their_restore_points() {
+    let mut world = World::<Clustered>::new(1);
+    world.start(|_| {});
+    world
+        .sim
+        .apply(cluster(&json!({ "replicas": 3, "version": "0.1.0" })));
+    ready(&world, 3).await.unwrap();
+    back_up(&world).await;
+    (0..3).for_each(|ordinal| lose_volume(&world, ordinal));
+    reports(&world, "MembershipLost").await;
+    assert!(message(&world).contains("--point 20200101T020000Z") && !prunes(&world));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_comes_back_ends_the_alarm() {
+    let world = running().await;
+    let claim = || uid(&world, "persistentvolumeclaims", "data-rivven-x-0");
+    let before = claim();
+    lose_volume(&world, 0);
+    reports(&world, "RecordsGone").await;
+    world.fleet.carry(&before, &claim());
+    world.sim.restart_containers("default", "rivven-x-0");
+    reports(&world, "AsWanted").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_canary_a_copied_annotation_and_a_silent_broker_are_no_loss() {
+    let world = operator();
+    let mut copied = manifest();
+    copied["metadata"]["annotations"] =
+        json!({ "rivven.io/canary": r#"{"cluster":"other","created":true}"# });
+    world.sim.apply(copied);
+    reports(&world, "AsWanted").await;
+    world
+        .fleet
+        .lose(&canary::topic(&uid(&world, CLUSTERS, "x")));
+    world.pass(100).await;
+    world.fleet.down(true);
+    world.pass(100).await;
+    assert_eq!(status(&world)["reason"], "BrokerSilent");
+    world.fleet.down(false);
+    world.sim.restart_containers("default", "rivven-x-0");
+    reports(&world, "AsWanted").await;
+    assert_eq!(world.warnings("RecordsGone"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_canary_costs_no_api_request_and_is_hidden_from_sinks_and_topics() {
+    let world = running().await;
+    let name = canary::topic(&uid(&world, CLUSTERS, "x"));
+    let (requests, records) = (world.log().0.len(), world.fleet.read(&name, 0).0.len());
+    world.pass(180).await;
+    assert_eq!(
+        (world.log().0.len(), world.fleet.read(&name, 0).0.len()),
+        (requests, records + 4)
+    );
+    world
+        .fleet
+        .publish(&name, 0, 1000 - 4 - records as u64, None);
+    world.pass(45).await;
+    assert_eq!(world.fleet.read(&name, 0).0, [1000]);
+
+    world.sim.apply(topic(
+        "t",
+        &json!({ "clusterRef": { "name": "x" }, "topicName": name }),
+    ));
+    world.sim.apply(connect(&json!({ "sinks": [{ "name": "s", "connector": "stdout", "consumerGroup": "g", "topics": ["*"] }] })));
+    world.pass(300).await;
+    assert_eq!(
+        world.status("rivventopics.rivven.io", "t")["reason"],
+        "InvalidSpec"
+    );
+    assert!(
+        world
+            .status(CONNECTS, "p")
+            .to_string()
+            .contains("no topic matches")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_write_is_reported_and_nothing_expires_until_the_broker_has_restarted() {
+    let mut world = running().await;
+    world.sim.apply(topic(
+        "orders",
+        &json!({ "clusterRef": { "name": "x" }, "config": { "retentionMs": 1000 } }),
+    ));
+    world.pass(1000).await;
+    world.fleet.publish("orders", 0, 30, None);
+    fill_disk(&world).await;
+    restart_operator(&mut world).await;
+    world.pass(1000).await;
+    assert_eq!(status(&world)["reason"], "WritesRefused");
+    assert_eq!(world.fleet.read("orders", 0).0.len(), 30);
+    world.sim.restart_containers("default", "rivven-x-0");
+    until(&world, "records expire", |_| {
+        world.fleet.read("orders", 0).0.is_empty()
+    })
+    .await;
+    assert_eq!(status(&world)["reason"], "AsWanted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn growth_and_restart_wait_for_no_window_once_writes_are_refused() {
+    for spec in [
+        json!({ "storage": { "size": "2Gi" } }),
+        json!({ "config": { "logLevel": "debug" } }),
+    ] {
+        let world = running().await;
+        close_windows(&world).await;
+        let before = pods(&world);
+        change(&world, &spec);
+        reports(&world, "OutsideMaintenanceWindow").await;
+        assert!(message(&world).contains("window opens at"));
+        world.fleet.refuse_writes(Some(FULL));
+        until(&world, "the broker stops", |_| pods(&world) != before).await;
+        world.fleet.refuse_writes(None);
+        restarted(&world, &before).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_now_ignores_the_windows_once() {
+    let world = running().await;
+    close_windows(&world).await;
+    for (resource, name, key) in [
+        (CLUSTERS, "x", "rivven.io/restarted-at"),
+        ("pods", "rivven-x-0", "rivven.io/restart"),
+    ] {
+        let before = pods(&world);
+        world.annotate(resource, name, key, Some("true"));
+        reports(&world, "OutsideMaintenanceWindow").await;
+        world.annotate(resource, name, "rivven.io/restart-now", Some("true"));
+        restarted(&world, &before).await;
+    }
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    reports(&world, "OutsideMaintenanceWindow").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_broker_stops_only_for_an_image_that_has_run() {
+    for (behaviour, reason) in [
+        (Behaviour::ImagePullFails, "ImageCheckFailed"),
+        (
+            Behaviour::EndsWith(255, "exec format error".to_owned()),
+            "ImageCheckFailed",
+        ),
+        (
+            Behaviour::Forbidden("exceeded quota".to_owned()),
+            "ImageCheckFailed",
+        ),
+        (
+            Behaviour::Unschedulable("no room".to_owned()),
+            "CheckingImage",
+        ),
+    ] {
+        let world = running().await;
+        world.sim.behave_image(TYPO, behaviour);
+        let before = pods(&world);
+        change(&world, &json!({ "version": "0.0.23" }));
+        world.pass(60).await;
+        assert_eq!(
+            [&status(&world)["phase"], &status(&world)["reason"]],
+            ["Ready", reason]
+        );
+        assert!(pods(&world).contains(&before[0]));
+        // A pod that is lost meanwhile comes back with the image that works.
+        delete(&world, "pods", "rivven-x-0");
+        ready(&world, 1).await.unwrap();
+        change(&world, &json!({ "version": "0.0.22" }));
+        reports(&world, "AsWanted").await;
+        assert!(world.sim.list("jobs.batch").is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_ends_the_same_wherever_the_operator_is_killed() {
+    for nth in 1.. {
+        let mut world = running().await;
+        world.stop();
+        let session = world.start(|session| session.on_write(nth, Fault::CutAfter));
+        let before = pods(&world);
+        change(&world, &json!({ "version": "0.0.24" }));
+        restarted(&world, &before).await;
+        world.settle().await.unwrap();
+        assert_eq!(status(&world)["version"], "0.0.24");
+        assert!(world.sim.list("jobs.batch").is_empty());
+        change(&world, &json!({ "version": "0.0.22" }));
+        reports(&world, "DowngradeRefused").await;
+        if session.writes() < nth {
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn going_back_from_a_version_that_never_started_is_no_downgrade() {
+    let mut upgraded = running().await;
+    mistype_unchecked(&upgraded).await;
+    restart_operator(&mut upgraded).await;
+    change(&upgraded, &json!({ "version": "0.0.21" }));
+    upgraded.settle().await.unwrap();
+    assert_eq!(
+        condition(&status(&upgraded), "SpecAccepted")["reason"],
+        "DowngradeRefused"
+    );
+
+    let new = operator();
+    new.sim
+        .apply(cluster(&json!({ "replicas": 1, "version": "0.0.23" })));
+    reports(&new, "ImagePullFailed").await;
+
+    let waiting = running().await;
+    close_windows(&waiting).await;
+    change(&waiting, &json!({ "version": "0.0.24" }));
+    reports(&waiting, "OutsideMaintenanceWindow").await;
+    for world in [upgraded, new, waiting] {
+        change(&world, &json!({ "version": "0.0.22" }));
+        as_wanted(&world).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_version_that_crashed_in_an_earlier_pod_has_started() {
+    for is_new in [false, true] {
+        let world = if is_new { operator() } else { running().await };
+        world
+            .sim
+            .behave_image(TYPO, Behaviour::CrashLoop("migrating".to_owned()));
+        world.sim.apply(manifest());
+        world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
+        change(&world, &json!({ "version": "0.0.23" }));
+        until(&world, "it crashes", |status| {
+            status["reason"] == "CrashLoop"
+        })
+        .await;
+        world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
+        delete(&world, "pods", "rivven-x-0");
+        reports(&world, "ImagePullFailed").await;
+        change(&world, &json!({ "version": "0.0.22" }));
+        world.settle().await.unwrap();
+        assert_eq!(
+            condition(&status(&world), "SpecAccepted")["reason"],
+            "DowngradeRefused"
+        );
+    }
+}
+
+/// Prints the line of `kubectl get rivvenclusters -o wide`, by the columns of the CRD.
+fn shows(world: &World, [reason, begins, ends]: [&str; 3]) {
+    let crds = rivven_operator::api::crds();
+    let crd = crds
+        .iter()
+        .find(|crd| crd.spec.names.kind == "RivvenCluster")
+        .unwrap();
+    let object = world.sim.get(CLUSTERS, "default", "x").unwrap();
+    let columns = crd.spec.versions[0]
+        .additional_printer_columns
+        .iter()
+        .flatten();
+    let cells: Vec<&str> = columns
+        .filter_map(|column| {
+            object
+                .pointer(&column.json_path.replace('.', "/"))?
+                .as_str()
+        })
+        .collect();
+    println!("x   {}", cells.join("   "));
+    let message = cells.last().unwrap();
+    assert!(cells.contains(&reason) && message.starts_with(begins) && message.ends_with(ends));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_message_begins_with_the_fault_and_ends_with_what_helps() {
+    const NOW: &str = "kubectl rivven restart x -n default --now";
+    const IMAGE: &str = "correct version, image or imagePullSecrets";
+    let world = running().await;
+    back_up(&world).await;
+    lose_volume(&world, 0);
+    world.pass(60).await;
+    shows(
+        &world,
+        [
+            "RecordsGone",
+            "the records are gone",
+            "kubectl annotate rivvencluster x -n default rivven.io/canary-",
+        ],
+    );
+
+    let world = running().await;
+    fill_disk(&world).await;
+    shows(
+        &world,
+        [
+            "WritesRefused",
+            &format!("broker 0 refused a write: {FULL}"),
+            NOW,
+        ],
+    );
+
+    let world = running().await;
+    close_windows(&world).await;
+    change(&world, &json!({ "storage": { "size": "2Gi" } }));
+    world.pass(5).await;
+    shows(
+        &world,
+        [
+            "OutsideMaintenanceWindow",
+            "this broker version must be stopped",
+            NOW,
+        ],
+    );
+
+    let world = running().await;
+    change(&world, &json!({ "version": "0.0.23" }));
+    world.pass(20).await;
+    shows(
+        &world,
+        [
+            "ImageCheckFailed",
+            &format!("image {TYPO} does not run"),
+            IMAGE,
+        ],
+    );
+    mistype_unchecked(&world).await;
+    shows(
+        &world,
+        ["ImagePullFailed", "broker 0: ImagePullBackOff", IMAGE],
+    );
+
+    let world = operator();
+    world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
+    world.sim.apply(manifest());
+    world.pass(10).await;
+    world.sim.apply(json!({
+        "apiVersion": "events.k8s.io/v1", "kind": "Event", "metadata": { "name": "mount" }, "type": "Warning",
+        "regarding": { "uid": pods(&world)[0] }, "reason": "FailedMount", "note": "input/output error",
+    }));
+    world.pass(50).await;
+    shows(
+        &world,
+        [
+            "PodCannotStart",
+            "broker 0: its pod cannot start: FailedMount: input/output error",
+            "kubectl describe pods -n default -l rivven.io/cluster=x",
+        ],
+    );
+
+    let world = operator();
+    world.sim.apply(cluster(
+        &json!({ "replicas": 1, "resources": { "limits": { "memory": "512m" } } }),
+    ));
+    world.pass(5).await;
+    shows(
+        &world,
+        [
+            "InvalidSpec",
+            "resources.limits.memory: 512m",
+            "memory: 512Mi",
+        ],
+    );
+
+    let world = running().await;
+    change(&world, &json!({ "paused": true }));
+    world.settle().await.unwrap();
+    world
+        .sim
+        .edit("statefulsets.apps", "default", "rivven-x", |set| {
+            set["spec"]["replicas"] = json!(0);
+        });
+    world.pass(20).await;
+    shows(
+        &world,
+        [
+            "Paused",
+            "no broker runs",
+            "kubectl rivven resume x -n default",
+        ],
+    );
+    change(&world, &json!({ "paused": false }));
+    as_wanted(&world).await;
+}

@@ -258,6 +258,10 @@ fn blocked_by_object(observed: &Observation, on: Vec<Blocked>) -> Decision<Step>
     let mut decision = decision_for_phase(observed, phase_while_blocked(observed, reason), cause);
     decision.blocked_by = on;
     match reason {
+        // A pod may have outlived its StatefulSet, and no watch reports what its broker answers.
+        Reason::Restoring if observed.brokers.iter().any(|broker| broker.pod.is_some()) => {
+            decision.look_again_in(retry::PREREQUISITE)
+        }
         // The watches tell of both.
         Reason::WaitingForDeletion | Reason::Restoring => decision,
         Reason::CertificateNotIssued => decision.look_again_in(retry::CERTIFICATE_ISSUED),

@@ -285,3 +285,17 @@ fn no_broker_starts_on_a_volume_that_is_not_whole() {
         );
     }
 }
+
+#[test]
+fn a_broker_that_outlived_its_stateful_set_is_asked_again_during_a_restore() {
+    let mut o = crate::common::cluster(&[crate::common::State::Unasked]);
+    o.stateful_set = None;
+    o.restore = Some(Restore::Writing {
+        done: None,
+        failed: None,
+        running: None,
+    });
+    let decision = rivven_fsm::cluster::decide(&o, now());
+    assert_eq!(decision.reason, Reason::Restoring);
+    assert!(decision.requeue.is_some());
+}

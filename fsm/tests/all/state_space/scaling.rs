@@ -182,3 +182,17 @@ fn brokers_come_and_go_one_at_a_time_and_nothing_is_left_behind() {
         "{visited} {steps:?}"
     );
 }
+
+#[test]
+fn a_surplus_broker_that_claims_to_lead_too_keeps_the_cluster_from_ready() {
+    use crate::common::{State, cluster, knows, members, now, said};
+    let mut o = cluster(&[State::Well; 2]);
+    o.replicas = 1;
+    o.partitions = rivven_fsm::cluster::Partitions::Known([].into());
+    for ordinal in 0..2 {
+        o.brokers[ordinal as usize].answer = said(true, true);
+        knows(&mut o, ordinal, members(ordinal + 1));
+    }
+    let decision = rivven_fsm::cluster::decide(&o, now());
+    assert_eq!(decision.reason, rivven_fsm::Reason::MembershipDiffers);
+}

@@ -38,6 +38,15 @@ pub fn plan_in_with(
         return plan_in_unformed(observed, set);
     }
     let Some(members) = members(observed) else {
+        // Formation looks at the desired brokers only, and one that is to leave may claim to lead too.
+        let is_surplus =
+            |broker: &Broker| broker.ordinal >= observed.replicas && broker.pod.is_some();
+        if observed.brokers.iter().any(is_surplus) {
+            return Plan::wait_for_brokers(
+                Reason::MembershipDiffers,
+                "the brokers do not agree on a leader",
+            );
+        }
         return Plan::Done;
     };
     if let Some(step) = delete_leftover(observed) {

@@ -40,7 +40,13 @@ async fn a_life_under_load_loses_nothing() -> Result<()> {
 
     broker::kill(&place, "rivven-x-1").await?;
     wait::until("it is noticed", || async {
-        Ok((place.status("x").await?.phase == Some(Phase::Degraded)).then_some(()))
+        // The broker may be back within seconds, before a status has said Degraded.
+        let status = place.status("x").await?;
+        let restarted = status
+            .brokers
+            .get(1)
+            .is_some_and(|broker| broker.restarts > 0);
+        Ok((restarted || status.phase == Some(Phase::Degraded)).then_some(()))
     })
     .await?;
     place.as_wanted("x").await?;

@@ -1,9 +1,10 @@
 //! All brokers: what each answered when it was last asked, and the sessions with it.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rivven_fsm::cluster::{Answer, Partitions};
 use rivven_fsm::connect;
 
@@ -54,7 +55,7 @@ pub(super) struct Known {
 
 impl Known {
     pub(super) fn clean(&self) -> MutexGuard<'_, (String, BTreeSet<String>)> {
-        self.clean.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clean.lock()
     }
 }
 
@@ -110,11 +111,7 @@ impl Brokers {
 
     /// Forgets the brokers of a namespace whose pods are `gone`, and closes the sessions with them.
     pub fn forget(&self, namespace: &str, gone: impl Fn(&str) -> bool) {
-        let mut known = self
-            .shared
-            .known
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.shared.known.lock();
         known.retain(|address, _| address.namespace != namespace || !gone(&address.pod));
     }
 
@@ -172,11 +169,7 @@ impl Brokers {
     }
 
     pub(super) fn known(&self, address: &BrokerAddress) -> Arc<Known> {
-        let mut known = self
-            .shared
-            .known
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.shared.known.lock();
         Arc::clone(known.entry(address.clone()).or_default())
     }
 

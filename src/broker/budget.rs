@@ -3,8 +3,9 @@
 //! Anybody who may create a `RivvenCluster` chooses what runs as its brokers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const MIB: usize = 1024 * 1024;
@@ -55,10 +56,7 @@ impl Default for Budget {
 
 impl Budget {
     pub(super) fn of(&self, namespace: &str) -> Allowance {
-        let mut namespaces = self
-            .namespaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut namespaces = self.namespaces.lock();
         namespaces.retain(|_, semaphore| semaphore.strong_count() > 0);
         let own = namespaces
             .get(namespace)

@@ -9,9 +9,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivven_protocol::{MAX_MESSAGE_SIZE, Request, Response, WireFormat};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -61,7 +61,7 @@ impl Connection {
 
     /// How long ago the broker answered.
     pub(super) fn idle(&self) -> Duration {
-        self.last_answer().elapsed()
+        self.last_answer.lock().elapsed()
     }
 
     /// Sends a request and waits for its answer.
@@ -86,7 +86,7 @@ impl Connection {
             .await
             .map_err(|_| closed())?;
         let answer = answer.await.map_err(|_| closed())??;
-        *self.last_answer() = Instant::now();
+        *self.last_answer.lock() = Instant::now();
         match answer {
             Response::Error { message } => Err(Error::refused(message)),
             Response::Throttled {
@@ -99,12 +99,6 @@ impl Connection {
             )),
             answer => Ok(answer),
         }
-    }
-
-    fn last_answer(&self) -> MutexGuard<'_, Instant> {
-        self.last_answer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -131,7 +125,7 @@ async fn serve(stream: Box<dyn Stream>, asked: mpsc::Receiver<Question>, allowan
         end = read_answers(reader, &askers, &allowance) => end,
     };
     if let Err(error) = end {
-        let waiting = std::mem::take(&mut *askers.lock().unwrap_or_else(PoisonError::into_inner));
+        let waiting = std::mem::take(&mut *askers.lock());
         for (_, asker) in waiting {
             // Who gave up does not want to know.
             let _ = asker.send(Err(error.clone()));
@@ -148,7 +142,7 @@ async fn write_questions(
     while asked.recv_many(&mut together, UNDER_WAY).await > 0 {
         let mut frames = Vec::new();
         {
-            let mut askers = askers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut askers = askers.lock();
             for question in together.drain(..) {
                 frames.extend_from_slice(&question.frame);
                 askers.push_back((question.correlation, question.asker));
@@ -184,7 +178,6 @@ async fn read_answers(
         let (answer, _, correlation) = Response::from_wire(&answer).map_err(Error::protocol)?;
         let asker = askers
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .pop_front_if(|(asked, _)| *asked == correlation);
         let (_, asker) =
             asker.ok_or_else(|| Error::Protocol("an answer to another request".to_owned()))?;

@@ -1,7 +1,9 @@
 //! How far consumer groups are behind.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::admin::GroupEntry;
 use super::error::Error;
@@ -59,10 +61,10 @@ impl Groups {
             .collect();
         lags.sort_by(|(one, least), (other, most)| most.cmp(least).then_with(|| one.cmp(other)));
         lags.truncate(MOST);
-        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = lags.into();
+        *self.shown.lock() = lags.into();
     }
 
     pub(super) fn shown(&self) -> Arc<[(String, u64)]> {
-        Arc::clone(&self.shown.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.shown.lock())
     }
 }

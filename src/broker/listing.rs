@@ -2,8 +2,9 @@
 //! that is new or changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rivven_fsm::cluster::canary;
 use rivven_fsm::retention::Millis;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ impl Listing {
     pub(super) fn of(topics: impl IntoIterator<Item = (String, Option<TopicState>)>) -> Self {
         let listing = Self::default();
         {
-            let mut content = listing.content();
+            let mut content = listing.content.lock();
             for (name, state) in topics
                 .into_iter()
                 .filter(|(name, _)| !canary::is_reserved(name))
@@ -59,22 +60,22 @@ impl Listing {
 
     /// Whether a topic of this name is there.
     pub fn contains(&self, topic: &str) -> bool {
-        self.content().topics.contains_key(topic)
+        self.content.lock().topics.contains_key(topic)
     }
 
     /// The names of all topics.
     pub fn names(&self) -> BTreeSet<String> {
-        self.content().topics.keys().cloned().collect()
+        self.content.lock().topics.keys().cloned().collect()
     }
 
     /// What is known of a topic.
     pub fn state(&self, topic: &str) -> Entry {
-        self.content().topics.get(topic).cloned().flatten()
+        self.content.lock().topics.get(topic).cloned().flatten()
     }
 
     /// A topic was asked for by itself.
     pub(super) fn learn(&self, topic: &str, state: Option<TopicState>) -> Entry {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         let entry = state.map(|state| content.shared(state));
         match &entry {
             Some(_) => drop(content.topics.insert(topic.to_owned(), entry.clone())),
@@ -85,18 +86,14 @@ impl Listing {
 
     /// A topic was made: it is there, and how it is must be asked.
     pub(super) fn made(&self, topic: &str) {
-        self.content().topics.insert(topic.to_owned(), None);
+        self.content.lock().topics.insert(topic.to_owned(), None);
     }
 
     /// A topic was changed, or may have been: what was known of it does not count.
     pub(super) fn changed(&self, topic: &str) {
-        if let Some(entry) = self.content().topics.get_mut(topic) {
+        if let Some(entry) = self.content.lock().topics.get_mut(topic) {
             *entry = None;
         }
-    }
-
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,12 +4,13 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use hmac::{Hmac, Mac};
+use parking_lot::Mutex;
 use pbkdf2::pbkdf2_hmac;
 use rivven_protocol::{Request, Response};
 use sha2::{Digest, Sha256};
@@ -66,7 +67,9 @@ impl Login {
 
     /// Why it is of no use to try it at this start of a broker.
     pub(super) fn refusal(&self, container_id: &str) -> Option<Error> {
-        self.refusals()
+        self.0
+            .refusals
+            .lock()
             .get(container_id)
             .filter(|(at, _)| at.elapsed() < REFUSED_FOR)
             .map(|(_, refusal)| refusal.clone())
@@ -84,7 +87,7 @@ impl Login {
         }
         let outcome = self.prove(connection, container_id).await;
         match &outcome {
-            Ok(()) => drop(self.refusals().remove(container_id)),
+            Ok(()) => drop(self.0.refusals.lock().remove(container_id)),
             Err(error) if !error.breaks_session() => self.note(container_id, error.clone()),
             Err(_) => {}
         }
@@ -150,7 +153,7 @@ impl Login {
     /// for all of them.
     async fn key(&self, salt: Vec<u8>, rounds: u32, connection: &Connection) -> Result<Key, Error> {
         let turn = connection.allowance.derive_key().await;
-        if let Some((known_salt, known_rounds, key)) = &*self.derived()
+        if let Some((known_salt, known_rounds, key)) = &*self.0.derived.lock()
             && (known_salt, *known_rounds) == (&salt, rounds)
         {
             return Ok(*key);
@@ -162,30 +165,16 @@ impl Login {
             let _turn = turn;
             let mut key = Key::default();
             pbkdf2_hmac::<Sha256>(login.0.password.as_bytes(), &salt, rounds, &mut key);
-            *login.derived() = Some((salt, rounds, key));
+            *login.0.derived.lock() = Some((salt, rounds, key));
             key
         });
         derivation.await.map_err(Error::protocol)
     }
 
-    fn derived(&self) -> MutexGuard<'_, Option<(Vec<u8>, u32, Key)>> {
-        self.0
-            .derived
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn note(&self, container_id: &str, refusal: Error) {
-        let mut refusals = self.refusals();
+        let mut refusals = self.0.refusals.lock();
         refusals.retain(|_, (at, _)| at.elapsed() < REFUSED_FOR);
         refusals.insert(container_id.to_owned(), (Instant::now(), refusal));
-    }
-
-    fn refusals(&self) -> MutexGuard<'_, HashMap<String, (Instant, Error)>> {
-        self.0
-            .refusals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

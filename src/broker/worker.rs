@@ -7,9 +7,10 @@
 //! is remembered here; a new process takes any failure for a new one.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivven_fsm::connect::{Answer, Connector, Report, Role};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -74,7 +75,7 @@ impl Workers {
         F: Future<Output = Result<WorkerHealth, Error>>,
     {
         let slot = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock();
             all.entry((namespace.to_owned(), worker.to_owned()))
                 .or_default()
                 .clone()
@@ -125,7 +126,7 @@ impl Workers {
     }
 
     pub(super) fn forget(&self, namespace: &str, is_one: impl Fn(&str) -> bool) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|(home, worker), _| home != namespace || !is_one(worker));
     }
 }
@@ -234,7 +235,7 @@ mod tests {
             .await;
         assert!(matches!(answer, Answer::Missing { .. }));
         workers.forget("ns", |worker| worker == "w");
-        assert!(workers.0.lock().unwrap().is_empty());
+        assert!(workers.0.lock().is_empty());
     }
 
     #[test]

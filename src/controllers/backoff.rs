@@ -1,10 +1,10 @@
 //! Back-off per object: exponential with jitter, capped, forgotten at the first success.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const FIRST: Duration = Duration::from_millis(500);
@@ -17,7 +17,7 @@ pub struct Backoffs(Mutex<HashMap<String, ExponentialBackoff>>);
 impl Backoffs {
     /// How long to wait after one more failure of this object.
     pub fn next(&self, uid: &str) -> Duration {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let backoff = all.entry(uid.to_owned()).or_insert_with(|| {
             ExponentialBuilder::new()
                 .with_min_delay(FIRST)
@@ -31,10 +31,7 @@ impl Backoffs {
 
     /// The object succeeded, or is gone.
     pub fn reset(&self, uid: &str) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(uid);
+        self.0.lock().remove(uid);
     }
 }
 
@@ -48,7 +45,7 @@ pub struct Panics(Mutex<HashMap<String, (Instant, Duration)>>);
 impl Panics {
     /// How long to wait after one more panic.
     pub fn note(&self, uid: &str) -> Duration {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, (retry, _)| retry.elapsed() < LIMIT);
         let wait = all.get(uid).map_or(FIRST, |(_, wait)| LIMIT.min(*wait * 2));
         all.insert(uid.to_owned(), (Instant::now() + wait, wait));
@@ -57,7 +54,7 @@ impl Panics {
 
     /// How long the object still has to wait.
     pub fn remaining(&self, uid: &str) -> Option<Duration> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let remaining = all.get(uid)?.0.saturating_duration_since(Instant::now());
         (!remaining.is_zero()).then_some(remaining)
     }

@@ -1,7 +1,7 @@
 //! What the reconciles of all kinds have in common.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::object::HasStatus;
 use kube::runtime::controller::Action;
+use parking_lot::Mutex;
 use rivven_fsm::warning::Warning;
 use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 use serde::Serialize;
@@ -177,7 +178,7 @@ impl Context {
     /// between a write and the watch that brings it back: a decision from the status before would
     /// write, and tell, the same transition twice.
     fn lags(&self, meta: &ObjectMeta) -> Option<Action> {
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         let uid = meta.uid.as_deref()?;
         if version(meta.resource_version.as_deref()) < written.get(uid).copied() {
             return Some(Action::requeue(CACHE_LAG));
@@ -193,17 +194,14 @@ impl Context {
         if let (Some(uid), Some(version)) =
             (&written.uid, version(written.resource_version.as_deref()))
         {
-            self.written
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(uid.clone(), version);
+            self.written.lock().insert(uid.clone(), version);
         }
     }
 
     /// Whether a watch brings back what this process wrote last, which knows it and has said when
     /// to look again.
     pub(super) fn is_echo(&self, meta: &ObjectMeta) -> bool {
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         let seen = version(meta.resource_version.as_deref());
         seen.is_some() && seen == meta.uid.as_ref().and_then(|uid| written.get(uid)).copied()
     }
@@ -228,10 +226,7 @@ impl Context {
                 .forget_workers(namespace, |worker| names::is_worker(name, worker));
         }
         if let Some(uid) = &meta.uid {
-            self.written
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(uid);
+            self.written.lock().remove(uid);
             self.backoffs.reset(uid);
             self.faults.forget(uid);
             self.observer.refusals().forget_written(uid);

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivven_fsm::Decision;
 use tokio::time::Instant;
 
@@ -35,10 +35,6 @@ struct Noted {
 pub struct Faults(Mutex<HashMap<String, Noted>>);
 
 impl Faults {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Noted>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that a step of this decision failed.
     pub fn note<S: Debug>(&self, uid: &str, decision: &Decision<S>, step: usize, error: String) {
         let noted = Noted {
@@ -47,19 +43,19 @@ impl Faults {
             error,
             until: Instant::now(),
         };
-        self.all().insert(uid.to_owned(), noted);
+        self.0.lock().insert(uid.to_owned(), noted);
     }
 
     /// The step is tried again after this time.
     pub fn wait(&self, uid: &str, wait: Duration) {
-        if let Some(noted) = self.all().get_mut(uid) {
+        if let Some(noted) = self.0.lock().get_mut(uid) {
             noted.until = Instant::now() + wait;
         }
     }
 
     /// The failure of what was decided once more. Another decision is another matter.
     pub fn standing<S: Debug>(&self, uid: &str, decision: &Decision<S>) -> Option<Fault> {
-        let all = self.all();
+        let all = self.0.lock();
         let noted = all
             .get(uid)
             .filter(|noted| noted.decided == text(decision))?;
@@ -73,7 +69,7 @@ impl Faults {
 
     /// The steps went well, or the object is gone.
     pub fn forget(&self, uid: &str) {
-        self.all().remove(uid);
+        self.0.lock().remove(uid);
     }
 }
 

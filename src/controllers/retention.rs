@@ -4,13 +4,14 @@
 //! cluster is to wait for that.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
 use rivven_fsm::retention::{Expired, Schedule};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -52,17 +53,11 @@ impl Retentions {
     }
 
     fn take(&self, uid: &str) -> Option<Schedule> {
-        self.schedules
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(uid)
+        self.schedules.lock().remove(uid)
     }
 
     fn put(&self, uid: String, schedule: Schedule) {
-        self.schedules
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(uid, schedule);
+        self.schedules.lock().insert(uid, schedule);
     }
 }
 

@@ -2,7 +2,7 @@
 //! their cluster changed, and a cluster when the access rules of its topics did.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
 use rivven_fsm::Reason;
 use tokio::sync::broadcast;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -154,10 +155,7 @@ impl ClusterChanges {
             cluster.name.clone().unwrap_or_default(),
         );
         let key = format!("{namespace}/{name}");
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|(of, _), _| *of != key);
+        self.last.lock().retain(|(of, _), _| *of != key);
         // As in `changed`.
         let _ = self.sender.send((namespace, name));
     }
@@ -184,11 +182,7 @@ impl ClusterChanges {
 
     fn changed(&self, cluster: (String, String), part: &str, print: &str) {
         let key = (format!("{}/{}", cluster.0, cluster.1), part.to_owned());
-        let before = self
-            .last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, print.to_owned());
+        let before = self.last.lock().insert(key, print.to_owned());
         if before.as_deref() != Some(print) {
             // That nobody listens is no fault: a controller that starts looks at every object.
             let _ = self.sender.send(cluster);
@@ -291,7 +285,7 @@ impl AclChanges {
             .filter(|_| !topic.spec.acls.is_empty() && !is_gone);
         let print =
             made_on.map(|uid| format!("{uid} {} {:?}", is_accepted(topic), topic.spec.acls));
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let before = match &print {
             Some(print) => last.insert(key.clone(), print.clone()),
             None => last.remove(&key),

@@ -2,9 +2,10 @@
 //! a namespace whose brokers are slow could take them all.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivven_fsm::Kind;
 use tokio::time::Instant;
 
@@ -62,14 +63,10 @@ pub struct Turn {
 }
 
 impl Turns {
-    fn all(&self) -> MutexGuard<'_, All> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A place for a reconcile, unless its namespace has its share.
     pub(super) fn take(&self, kind: Kind, namespace: &str) -> Option<Turn> {
         let (of, now) = ((kind, namespace.to_owned()), Instant::now());
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let slow = SLOW.max(all.writes.get(&kind).copied().unwrap_or_default() * REQUESTS);
         all.running
             .retain(|_, running| !running.since.is_empty() || running.is_remembered(now));
@@ -92,7 +89,7 @@ impl Turns {
 
     /// When an object whose turn it is not tries again: soon, unless many do.
     pub(super) fn later(&self) -> Duration {
-        let (mut all, now) = (self.all(), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         let next = all.later.map_or(now, |last| last.max(now)) + APART;
         let next = if next > now + LATER {
             now + APART
@@ -105,7 +102,7 @@ impl Turns {
 
     /// Notes how long the API server took to write a status.
     pub(super) fn wrote_within(&self, kind: Kind, took: Duration) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         average(all.writes.entry(kind).or_default(), took);
     }
 }
@@ -128,7 +125,7 @@ impl Running {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut all = self.turns.all();
+        let mut all = self.turns.0.lock();
         let Some(running) = all.running.get_mut(&self.of) else {
             return;
         };

@@ -3,7 +3,6 @@
 //! and the others by one Event with their number: on the object, or where many objects of one
 //! cluster do the same, on the cluster.
 
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -19,7 +18,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::Executor;
-use super::event_correlator::{EventCorrelator, Recorded, Similar, Sum, Text, Written};
+use super::event_correlator::{Recorded, Similar, Sum, Text, Written};
 use crate::errors::cause;
 
 /// The API server's limit on the note of an event, in bytes.
@@ -124,7 +123,7 @@ impl Executor {
             of: uid(&about),
             note: event.note.clone().unwrap_or_default(),
         };
-        let written = self.correlator().add(&similar, &text, Instant::now());
+        let written = self.correlator.lock().add(&similar, &text, Instant::now());
         let recorded = match written {
             Written::Together => return,
             Written::TogetherSoon => {
@@ -138,9 +137,9 @@ impl Executor {
             }
         };
         match recorded {
-            Ok(event) => self.correlator().recorded(&similar, text, event),
+            Ok(event) => self.correlator.lock().recorded(&similar, text, event),
             Err(error) => {
-                self.correlator().lost(&similar, &text);
+                self.correlator.lock().lost(&similar, &text);
                 unwritten(&error, &similar.reason);
             }
         }
@@ -149,7 +148,7 @@ impl Executor {
     /// Tells, when some more may have come, how many there are.
     async fn tell_together(self, among: ObjectReference, similar: Similar, last: Event) {
         tokio::time::sleep(RENEWED).await;
-        let sum = self.correlator().sum(&similar);
+        let sum = self.correlator.lock().sum(&similar);
         let Some(Sum { count, event }) = sum else {
             return;
         };
@@ -168,15 +167,9 @@ impl Executor {
                 .await
         };
         match written {
-            Ok(name) => self.correlator().written(&similar, name),
+            Ok(name) => self.correlator.lock().written(&similar, name),
             Err(error) => unwritten(&error, &similar.reason),
         }
-    }
-
-    fn correlator(&self) -> MutexGuard<'_, EventCorrelator> {
-        self.correlator
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives the name of the new Event.

@@ -17,10 +17,11 @@ mod retention;
 pub mod status;
 mod topic;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kube::Client;
 use kube::runtime::events::Reporter;
+use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
 pub use apply::MANAGER;

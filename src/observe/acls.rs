@@ -2,7 +2,7 @@
 //! stand there.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -60,7 +60,7 @@ impl Observer {
     /// `written`: a number of partitions that cannot be must not cut its clients off. So they do
     /// where the object that says them cannot be read.
     fn gathered(&self, cluster: &RivvenCluster, written: &str) -> Arc<Rules> {
-        let mut gathered = self.acls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gathered = self.acls.lock();
         gathered.retain(|_, (at, _)| at.elapsed() < GATHERED_FOR);
         let (_, rules) = gathered
             .entry((cluster.uid(), cluster.metadata.generation))

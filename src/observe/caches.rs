@@ -8,7 +8,7 @@ pub mod shallow;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -19,10 +19,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
 
+use self::progress::Progress;
 use super::packed::Packed;
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
-use progress::Progress;
 
 /// The cache of one kind over all watched namespaces.
 #[derive(Clone)]
@@ -104,12 +105,12 @@ pub struct TopicNames(Arc<Mutex<BTreeSet<String>>>);
 impl TopicNames {
     /// An object was seen. Called before it is reconciled.
     pub fn seen(&self, topic: &RivvenTopic) {
-        self.all().insert(path(topic));
+        self.0.lock().insert(path(topic));
     }
 
     /// An object is gone. The others about its topic.
     pub fn gone(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
-        self.all().remove(&path(topic));
+        self.0.lock().remove(&path(topic));
         self.others(topic)
     }
 
@@ -135,7 +136,7 @@ impl TopicNames {
     }
 
     fn under(&self, prefix: &str) -> Vec<(String, String)> {
-        let all = self.all();
+        let all = self.0.lock();
         let found = all
             .range(prefix.to_owned()..)
             .take_while(|path| path.starts_with(prefix));
@@ -144,10 +145,6 @@ impl TopicNames {
             Some((path.rsplit_once('/')?.1.to_owned(), name.to_owned()))
         };
         found.filter_map(object).collect()
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

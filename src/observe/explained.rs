@@ -2,13 +2,14 @@
 //! read while something is missing, and only then.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::ListParams;
+use parking_lot::Mutex;
 use rivven_fsm::cluster as fsm;
 use tokio::time::Instant;
 
@@ -53,14 +54,10 @@ struct Asked {
 pub(super) struct Missed(Arc<Mutex<HashMap<String, Asked>>>);
 
 impl Missed {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Asked>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that something is missing. Gives for how long, and the Events about it if they were
     /// just read.
     fn note(&self, uid: &str) -> (Duration, Option<Events>) {
-        let (mut all, now) = (self.all(), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|_, asked| asked.last + FORGOTTEN > now);
         let asked = all.entry(uid.to_owned()).or_insert(Asked {
             since: now,
@@ -76,14 +73,14 @@ impl Missed {
     }
 
     fn keep(&self, uid: &str, events: &Events) {
-        if let Some(asked) = self.all().get_mut(uid) {
+        if let Some(asked) = self.0.lock().get_mut(uid) {
             asked.events = Some((Instant::now(), events.clone()));
         }
     }
 
     /// Notes that nothing is missing.
     fn forget(&self, uid: &str) {
-        self.all().remove(uid);
+        self.0.lock().remove(uid);
     }
 
     /// How soon to look again at a cluster that lacks pods: no watch reports an Event.
@@ -103,7 +100,7 @@ impl Missed {
                 .filter_map(|broker| broker.pod.as_ref());
             return pods.any(is_creating).then_some(AGAIN);
         }
-        let missing_for = self.all().get(&set.uid)?.since.elapsed();
+        let missing_for = self.0.lock().get(&set.uid)?.since.elapsed();
         Some(if missing_for < GRACE { GRACE } else { AGAIN })
     }
 }

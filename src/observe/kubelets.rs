@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -23,6 +23,7 @@ use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::api::PostParams;
 use kube::{Api, Client, ResourceExt};
+use parking_lot::Mutex;
 use rivven_fsm::cluster::{Figures, Usage, volume};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
@@ -151,7 +152,8 @@ impl Kubelets {
         );
         let figures = self
             .0
-            .known()
+            .known
+            .lock()
             .volumes
             .get(&of)
             .filter(|(at, _)| at.elapsed() < OLD)
@@ -179,7 +181,7 @@ impl Kubelets {
     /// The outcome of the last question. The next one is asked when it is time.
     async fn outcome(&self, node: IpAddr) -> Result<(), String> {
         let mut outcome = {
-            let (mut known, now) = (self.0.known(), Instant::now());
+            let (mut known, now) = (self.0.known.lock(), Instant::now());
             known
                 .nodes
                 .retain(|_, entry| entry.asked + OLD > now || !entry.question.is_finished());
@@ -219,7 +221,7 @@ impl Kubelets {
         };
         let said = match answer {
             Ok(summary) => {
-                self.0.known().learn(summary, Instant::now());
+                self.0.known.lock().learn(summary, Instant::now());
                 Ok(())
             }
             Err(Failure { told, full }) => {
@@ -354,10 +356,6 @@ struct ClaimRef {
 }
 
 impl Inner {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn summary(&self, node: IpAddr) -> Result<Summary, Failure> {
         let token = self.token().await?;
         let stream = TcpStream::connect((self.map)(node)).await;

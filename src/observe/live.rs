@@ -1,7 +1,7 @@
 //! The live objects of a cluster, as they are held against what is wanted.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::api::DynamicObject;
@@ -172,7 +172,7 @@ impl Observer {
         let secret = match self.live(cluster, Object::AuthSecret).await {
             Ok(Some(secret)) => secret,
             Ok(None) => {
-                let keys = self.last_keys().get(cluster.uid).cloned();
+                let keys = self.last_keys.lock().get(cluster.uid).cloned();
                 let presence = Presence::Missing;
                 return OwnSecret { presence, keys };
             }
@@ -223,7 +223,7 @@ impl Observer {
         let clusters = self.caches.clusters.select_all(|_| true);
         let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
         let uids: HashSet<&str> = uids.collect();
-        let mut last = self.last_keys();
+        let mut last = self.last_keys.lock();
         last.retain(|uid, _| uids.contains(uid.as_str()));
         if keys.bytes() <= LARGEST_KEYS {
             let live = Arc::default();
@@ -235,12 +235,6 @@ impl Observer {
                 },
             );
         }
-    }
-
-    fn last_keys(&self) -> MutexGuard<'_, HashMap<String, Keys>> {
-        self.last_keys
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A volume claim that the watches do not show, as it lacks the operator's labels.
@@ -260,7 +254,7 @@ impl Observer {
     /// namespace share are read again.
     pub fn forget_secrets(&self, namespace: &str, uid: &str) {
         self.forget_owner(uid);
-        self.last_keys().remove(uid);
+        self.last_keys.lock().remove(uid);
         self.read_cache.remove_shared(namespace);
     }
 
@@ -402,6 +396,6 @@ mod tests {
         assert_eq!(held(), 2);
         observer.forget_secrets("ns", "u");
         assert_eq!(held(), 0);
-        assert!(observer.last_keys().is_empty());
+        assert!(observer.last_keys.lock().is_empty());
     }
 }

@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
@@ -33,7 +34,7 @@ static LAST: LazyLock<Mutex<Arc<[u8]>>> = LazyLock::new(Mutex::default);
 
 /// What `text` differs in from the last that was unlike those before, and which that is.
 fn pack(text: &str) -> (Box<[u8]>, Arc<[u8]>) {
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = LAST.lock();
     let mut difference = compress_prepend_size_with_dict(text.as_bytes(), &last);
     if difference.len() > text.len() / 4 {
         *last = text.as_bytes().into();

@@ -1,8 +1,9 @@
 //! Limits how much expensive work runs at once, fairly between namespaces.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A semaphore of which each namespace gets one permit at a time.
@@ -34,10 +35,7 @@ impl Permits {
     }
 
     fn of(&self, namespace: &str) -> Arc<Semaphore> {
-        let mut all = self
-            .namespaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.namespaces.lock();
         // Those that nobody holds or waits for.
         all.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
         let own = all.entry(namespace.to_owned());

@@ -3,9 +3,10 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl ReadCache {
     }
 
     pub(super) fn newer_than<T: Any + Clone>(&self, key: &Key, age: Duration) -> Option<T> {
-        let entries = self.entries();
+        let entries = self.0.lock();
         let entry = entries.get(key).filter(|entry| entry.at.elapsed() < age)?;
         entry.value.downcast_ref().cloned()
     }
@@ -72,7 +73,7 @@ impl ReadCache {
             bytes: bytes + key.what.len() + 3 * OVERHEAD,
             value: Box::new(value),
         };
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         entries.retain(|_, entry| entry.at.elapsed() < MAX_AGE);
         entries.insert(key, entry);
         evict(&mut entries, PER_NAMESPACE, |key| {
@@ -82,26 +83,24 @@ impl ReadCache {
     }
 
     pub(super) fn remove(&self, key: &Key) {
-        self.entries().remove(key);
+        self.0.lock().remove(key);
     }
 
     pub(super) fn remove_owned(&self, uid: &str) {
-        self.entries()
+        self.0
+            .lock()
             .retain(|key, _| key.owner.as_deref() != Some(uid));
     }
 
     pub(super) fn remove_shared(&self, namespace: &str) {
-        self.entries()
+        self.0
+            .lock()
             .retain(|key, _| key.owner.is_some() || key.namespace != namespace);
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.entries().len()
-    }
-
-    fn entries(&self) -> MutexGuard<'_, HashMap<Key, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().len()
     }
 }
 
@@ -141,7 +140,8 @@ mod tests {
         let cache = ReadCache::default();
         let used = || {
             cache
-                .entries()
+                .0
+                .lock()
                 .values()
                 .map(|entry| entry.bytes)
                 .sum::<usize>()

@@ -2,9 +2,10 @@
 //! tells of it, and the next request learns it again, so it need not outlive the process.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivven_fsm::cluster::RejectedRequest;
 use rivven_fsm::connect::NewTopic;
 use serde_json::{Value, json};
@@ -51,13 +52,9 @@ struct All {
 pub struct Refusals(Arc<Mutex<All>>);
 
 impl Refusals {
-    fn all(&self) -> MutexGuard<'_, All> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that a claim, by its uid, may not have this size.
     pub fn note(&self, uid: &str, bytes: u64, message: String) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.growth
             .retain(|(of, size), _| of != uid || *size == bytes);
         all.growth
@@ -66,7 +63,7 @@ impl Refusals {
 
     /// Notes that the eviction of a pod, by its uid, is held back.
     pub fn note_held(&self, uid: &str, message: String) {
-        let (mut all, now) = (self.all(), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.evictions
             .retain(|_, held| held.tried + HELD_UNTIL > now);
         let since = all.evictions.get(uid).map_or(now, |held| held.since);
@@ -82,14 +79,14 @@ impl Refusals {
 
     /// Notes that the claim may grow, or that the pod was evicted.
     pub fn forget(&self, uid: &str) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.growth.retain(|(of, _), _| of != uid);
         all.evictions.remove(uid);
     }
 
     /// Notes that the brokers of a cluster, by its uid, do not make this topic.
     pub fn note_topic(&self, cluster: &str, topic: &NewTopic, message: String) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.topics.retain(|_, (at, _)| at.elapsed() < HELD_UNTIL);
         all.topics.insert(
             (cluster.to_owned(), topic.clone()),
@@ -99,7 +96,7 @@ impl Refusals {
 
     /// The topics that the brokers of a cluster, by its uid, do not make.
     pub(super) fn topics(&self, cluster: &str) -> BTreeMap<NewTopic, RejectedRequest> {
-        let all = self.all();
+        let all = self.0.lock();
         let of = all
             .topics
             .iter()
@@ -111,7 +108,7 @@ impl Refusals {
     /// Notes what the API server made of an object that was just written: an admission policy may
     /// alter it, and would do so each time.
     pub fn note_written(&self, desired: &Value, made: &Value) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.unseen.note(desired, made);
         if compare::is_current(desired, made) {
             all.altered.remove(&whose(desired));
@@ -124,12 +121,12 @@ impl Refusals {
     /// and the watch that brings it back: a decision from the object before would write it once
     /// more, in vain, and again until the watch has caught up.
     pub fn are_written_seen(&self, owner: &str, caches: &Caches) -> bool {
-        self.all().unseen.is_none_of(owner, caches)
+        self.0.lock().unseen.is_none_of(owner, caches)
     }
 
     /// Forgets what became of the objects of an owner that is gone.
     pub fn forget_written(&self, owner: &str) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.altered.retain(|[of, ..], _| of != owner);
         all.unseen.forget(owner);
     }
@@ -137,19 +134,19 @@ impl Refusals {
     /// Whether a live object is what the API server makes of what is wanted.
     pub(super) fn is_altered(&self, desired: &Value, live: &Value) -> bool {
         compare::was_written(desired, live)
-            && self.all().altered.get(&whose(desired)) == Some(&state(live))
+            && self.0.lock().altered.get(&whose(desired)) == Some(&state(live))
     }
 
     /// The answer to a request for this size, if it was refused.
     pub(super) fn of(&self, uid: &str, bytes: u64) -> Option<RejectedRequest> {
-        let all = self.all();
+        let all = self.0.lock();
         let (at, message) = all.growth.get(&(uid.to_owned(), bytes))?;
         Some(refused(*at, message))
     }
 
     /// Why the eviction of a pod is held back, if it has been for long.
     pub(super) fn held(&self, uid: &str) -> Option<String> {
-        let all = self.all();
+        let all = self.0.lock();
         let held = all
             .evictions
             .get(uid)

@@ -2,11 +2,12 @@
 //! themselves.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
+use parking_lot::Mutex;
 use rivven_fsm::cluster::{Capabilities, Object, Observation};
 use rivven_fsm::retention::{
     Aged, Enforcement, Kept, Listed, Log, Millis, NO_LIMIT, Owner, Question, Rules, Scope, Unread,
@@ -202,7 +203,8 @@ impl Observer {
             .in_force(ClusterKey::of(cluster))
             .filter(|_| is_ours(able))?;
         let told = self
-            .outcomes()
+            .retention_outcomes
+            .lock()
             .get(&cluster.uid()?)
             .cloned()
             .unwrap_or_default();
@@ -229,18 +231,12 @@ impl Observer {
             failure,
             fewest_bytes: rules.fewest_bytes(),
         };
-        self.outcomes().insert(uid.to_owned(), told);
+        self.retention_outcomes.lock().insert(uid.to_owned(), told);
     }
 
     /// Forgets the retention of a cluster that is gone.
     pub fn forget_retention(&self, uid: &str) {
-        self.outcomes().remove(uid);
-    }
-
-    fn outcomes(&self) -> std::sync::MutexGuard<'_, HashMap<String, Outcome>> {
-        self.retention_outcomes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.retention_outcomes.lock().remove(uid);
     }
 
     /// What the spec in force asks for although this installation does not allow it.

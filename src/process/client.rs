@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Bytes;
 use kube::client::{Body, ClientBuilder, DynBody};
 use kube::{Client, Config};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tower::{BoxError, Layer, Service};
@@ -165,7 +166,7 @@ impl Pages {
         let (list, query) = (uri.path().to_owned(), uri.query()?);
         let asked = query.split('&').find(is_limit)?;
         let mut objects = asked.strip_prefix("limit=")?.parse().ok()?;
-        let fitting = self.fitting.lock().unwrap_or_else(PoisonError::into_inner);
+        let fitting = self.fitting.lock();
         if let Some(fitting) = fitting.get(&list).filter(|fitting| **fitting < objects) {
             objects = *fitting;
             let fewer = format!("limit={objects}");
@@ -192,11 +193,7 @@ impl Reading {
         };
         if self.bytes > PAGE && page.objects > 1 {
             let fewer = (page.objects / 8).max(1);
-            let mut fitting = page
-                .pages
-                .fitting
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut fitting = page.pages.fitting.lock();
             fitting.insert(page.list.clone(), fewer);
             let why = format!(
                 "{} objects of {} take more than {} MiB; {fewer} are read at once from now on",

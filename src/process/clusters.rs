@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -137,22 +138,21 @@ pub(super) struct Clusters(Mutex<BTreeMap<(String, String), ClusterFacts>>);
 
 impl Clusters {
     pub(super) fn set(&self, namespace: &str, name: &str, facts: ClusterFacts) {
-        self.all()
+        self.0
+            .lock()
             .insert((namespace.to_owned(), name.to_owned()), facts);
     }
 
     pub(super) fn remove(&self, namespace: &str, name: &str) {
-        self.all().remove(&(namespace.to_owned(), name.to_owned()));
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<(String, String), ClusterFacts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .lock()
+            .remove(&(namespace.to_owned(), name.to_owned()));
     }
 }
 
 impl Collector for Clusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let clusters = self.all();
+        let clusters = self.0.lock();
         for metric in [
             &BROKER_READY,
             &VOLUME_USED,

@@ -5,10 +5,11 @@
 //! a rollout of two replicas would wait for a leadership that only comes when the old replica goes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The registry of loops, and the flag of readiness. Cheap to clone.
@@ -46,7 +47,7 @@ impl Health {
     /// starts its promise anew.
     pub fn register(&self, name: impl Into<String>, max_silence: Duration) -> Heartbeat {
         let name = name.into();
-        self.loops().insert(
+        self.0.loops.lock().insert(
             name.clone(),
             Loop {
                 last: Instant::now(),
@@ -63,7 +64,9 @@ impl Health {
     pub fn stuck(&self) -> Vec<(String, Duration)> {
         let now = Instant::now();
         let silence = |entry: &Loop| now.saturating_duration_since(entry.last);
-        self.loops()
+        self.0
+            .loops
+            .lock()
             .iter()
             .filter(|(_, entry)| silence(entry) > entry.max_silence)
             .map(|(name, entry)| (name.clone(), silence(entry)))
@@ -83,33 +86,25 @@ impl Health {
     /// Says what cannot be read, a line each. While there is anything that can, the operator is
     /// ready all the same.
     pub fn set_blind(&self, lines: Vec<String>) {
-        *self.0.blind.lock().unwrap_or_else(PoisonError::into_inner) = lines;
+        *self.0.blind.lock() = lines;
     }
 
     /// What [`set_blind`](Self::set_blind) said last.
     pub fn blind(&self) -> Vec<String> {
-        self.0
-            .blind
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    fn loops(&self) -> MutexGuard<'_, BTreeMap<String, Loop>> {
-        self.0.loops.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.blind.lock().clone()
     }
 }
 
 impl Heartbeat {
     /// A sign of life.
     pub fn beat(&self) {
-        if let Some(entry) = self.health.loops().get_mut(&self.name) {
+        if let Some(entry) = self.health.0.loops.lock().get_mut(&self.name) {
             entry.last = Instant::now();
         }
     }
 
     /// The loop has come to its proper end and is silent from now on.
     pub fn finish(self) {
-        self.health.loops().remove(&self.name);
+        self.health.0.loops.lock().remove(&self.name);
     }
 }

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
@@ -47,23 +47,21 @@ impl Objects {
                 .map(|condition| (condition.kind, condition.status, condition.reason))
                 .collect(),
         };
-        self.all()
+        self.0
+            .lock()
             .insert((kind, namespace.to_owned(), name.to_owned()), standing);
     }
 
     pub(super) fn remove(&self, kind: Kind, namespace: &str, name: &str) {
-        self.all()
+        self.0
+            .lock()
             .remove(&(kind, namespace.to_owned(), name.to_owned()));
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Standing>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Collector for Objects {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let objects = self.all();
+        let objects = self.0.lock();
         if objects.is_empty() {
             return Ok(());
         }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -73,22 +73,21 @@ pub(super) struct Topics(Mutex<BTreeMap<(String, String), TopicFacts>>);
 
 impl Topics {
     pub(super) fn set(&self, namespace: &str, name: &str, facts: TopicFacts) {
-        self.all()
+        self.0
+            .lock()
             .insert((namespace.to_owned(), name.to_owned()), facts);
     }
 
     pub(super) fn remove(&self, namespace: &str, name: &str) {
-        self.all().remove(&(namespace.to_owned(), name.to_owned()));
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<(String, String), TopicFacts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .lock()
+            .remove(&(namespace.to_owned(), name.to_owned()));
     }
 }
 
 impl Collector for Topics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let topics = self.all();
+        let topics = self.0.lock();
         for metric in [
             &TOPIC_PARTITIONS,
             &TOPIC_REPLICAS,

@@ -24,7 +24,7 @@ use rivven_fsm::cluster::{Answer, Membership, Object, Partitions, decide};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, capabilities};
 use rivven_operator::observe::caches::Cache;
-use rivven_operator::observe::{Caches, Observer, compare};
+use rivven_operator::observe::{Caches, Observer, compare, observe_cluster};
 use rivven_operator::{names, render};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -200,7 +200,7 @@ fn observe_and_decide(criterion: &mut Criterion) {
         let (observer, cluster) = runtime.block_on(world(brokers)).expect("a world");
         let now = Utc::now();
         let seen = runtime
-            .block_on(observer.cluster(&cluster, chrono::Utc::now()))
+            .block_on(observe_cluster(&observer, &cluster, chrono::Utc::now()))
             .expect("a view");
         assert_eq!(seen.observation.brokers.len(), brokers as usize);
         assert_eq!(
@@ -212,7 +212,7 @@ fn observe_and_decide(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::from_parameter(brokers), |bencher| {
             bencher.iter(|| {
                 let view = runtime
-                    .block_on(observer.cluster(&cluster, chrono::Utc::now()))
+                    .block_on(observe_cluster(&observer, &cluster, chrono::Utc::now()))
                     .expect("a view");
                 black_box(decide(&view.observation, now))
             });

@@ -2,6 +2,7 @@
 
 pub mod api;
 pub mod broker;
+mod compat;
 pub mod controllers;
 pub mod errors;
 pub mod execute;

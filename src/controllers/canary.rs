@@ -11,6 +11,7 @@ use tracing::debug;
 use super::context::{Context, ReconcileError};
 use crate::api::RivvenCluster;
 use crate::execute::StepError;
+use crate::execute::canary::write_canary;
 use crate::observe::canary;
 
 /// A refused write is reported within a minute.
@@ -46,7 +47,7 @@ pub(super) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
         return Err(StepError::Moved(refusal.message));
     }
     let before = topic.find().await;
-    let written = ctx.executor.write_canary(&topic).await;
+    let written = write_canary(&ctx.executor, &topic).await;
     if topic.find().await != before {
         ctx.canaries.wake(&cluster.metadata);
     }

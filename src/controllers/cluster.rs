@@ -12,7 +12,12 @@ use rivven_fsm::{Decision, Kind};
 
 use super::context::{AFTER_REFUSAL, Context, ReconcileError};
 use crate::api::RivvenCluster;
+use crate::execute::canary::record_canary;
+use crate::execute::cluster::cluster_step;
 use crate::execute::{StepError, report};
+use crate::observe::cluster::observe_cluster;
+use crate::observe::cluster::volumes::poll_interval;
+use crate::observe::retention::{not_allowed_in_force, retention_status};
 use crate::observe::{ClusterView, canary};
 use crate::process::clusters::ClusterFacts;
 
@@ -29,19 +34,19 @@ pub(super) async fn reconcile(
         Err(next) => return Ok(next),
     };
     let now = ctx.now();
-    let view = ctx.observer.cluster(&cluster, now).await?;
+    let view = observe_cluster(&ctx.observer, &cluster, now).await?;
     let canary = canary::observe(&ctx.observer, &cluster, &view.observation).await;
     let mut decision = decide_with_canary(&view.observation, &canary, now);
-    if let Some(enforcement) = ctx.observer.enforcement(&cluster, &view.observation) {
+    if let Some(enforcement) = retention_status(&ctx.observer, &cluster, &view.observation) {
         decision = enforcement.tell(decision);
     }
-    if let Some(again) = ctx.observer.looks_again_in(&view.observation) {
+    if let Some(again) = poll_interval(&ctx.observer, &view.observation) {
         decision = decision.look_again_in(again);
     }
 
     if !view.observation.admission.refusals().is_empty() {
         decision =
-            Warning::NOT_ALLOWED.report(decision, &ctx.observer.not_allowed_in_force(&cluster));
+            Warning::NOT_ALLOWED.report(decision, &not_allowed_in_force(&ctx.observer, &cluster));
     }
     let uid = cluster.uid().unwrap_or_default();
     let fault = ctx.faults.standing(&uid, &decision);
@@ -104,13 +109,11 @@ async fn run_steps<'a>(
         }
         let outcome = if let Step::RecordCanary(state) = step {
             // Later writes, and the next reconcile, need the new `resourceVersion`.
-            let outcome = ctx.executor.record_canary(cluster, state).await;
+            let outcome = record_canary(&ctx.executor, cluster, state).await;
             ctx.wrote(cluster.meta());
             outcome
         } else {
-            ctx.executor
-                .cluster_step(cluster, view, ctx.observer.brokers(), step)
-                .await
+            cluster_step(&ctx.executor, cluster, view, ctx.observer.brokers(), step).await
         };
         ctx.tell_step(KIND, cluster, None, step.name(), &outcome)
             .await;

@@ -12,7 +12,9 @@ use rivven_fsm::{Decision, Kind};
 
 use super::context::{AFTER_REFUSAL, Context, ReconcileError};
 use crate::api::RivvenConnect;
+use crate::execute::connect::connect_step;
 use crate::execute::{StepError, report};
+use crate::observe::connect::{observe_connect, read_latest};
 use crate::observe::{ConnectView, Reading};
 use crate::render::connect::risks;
 
@@ -29,7 +31,7 @@ pub(super) async fn reconcile(
         Err(next) => return Ok(next),
     };
     let uid = connect.uid().unwrap_or_default();
-    let mut view = ctx.observer.connect(&connect, Reading::Cached).await?;
+    let mut view = observe_connect(&ctx.observer, &connect, Reading::Cached).await?;
     let mut decision = decide(&view.observation, ctx.now());
     let waits = ctx
         .faults
@@ -42,13 +44,13 @@ pub(super) async fn reconcile(
     {
         // Each cache may show a past of its own. Together they could free a connector that runs, or
         // stop one that moved.
-        let newest = ctx.observer.newest(&connect).await?;
+        let newest = read_latest(&ctx.observer, &connect).await?;
         let Some(newest) = newest.filter(|newest| newest.uid().as_ref() == Some(&uid)) else {
             return Ok(Action::await_change());
         };
         connect = newest;
         drop(view);
-        view = ctx.observer.connect(&connect, Reading::Newest).await?;
+        view = observe_connect(&ctx.observer, &connect, Reading::Newest).await?;
         decision = decide(&view.observation, ctx.now());
     }
 
@@ -94,10 +96,8 @@ async fn run_steps(
         if ran == Ran::Refused && !step.outlives_refused_topic() {
             break;
         }
-        let outcome = ctx
-            .executor
-            .connect_step(connect, view, ctx.observer.brokers(), step)
-            .await;
+        let outcome =
+            connect_step(&ctx.executor, connect, view, ctx.observer.brokers(), step).await;
         ctx.tell_step(KIND, connect, None, step.name(), &outcome)
             .await;
         match outcome {

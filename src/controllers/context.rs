@@ -25,6 +25,9 @@ use super::triggers::ClusterChanges;
 use super::turns::{Turn, Turns};
 use crate::execute::{Executor, StepError, status};
 use crate::names;
+use crate::observe::live::{forget_owner, forget_secrets};
+use crate::observe::malformed::recorded_status;
+use crate::observe::retention::forget_retention;
 use crate::observe::{ObserveError, Observer, RecordedStatus};
 use crate::process::metrics::{Category, Metrics, Outcome, StepOutcome};
 
@@ -218,7 +221,7 @@ impl Context {
                 .brokers()
                 .forget(namespace, |pod| names::ordinal(name, pod).is_some());
             let uid = meta.uid.as_deref().unwrap_or_default();
-            self.observer.forget_secrets(namespace, uid);
+            forget_secrets(&self.observer, namespace, uid);
         }
         if let (Kind::Connect, Some(namespace), Some(name)) = (kind, &meta.namespace, &meta.name) {
             self.observer
@@ -230,8 +233,8 @@ impl Context {
             self.backoffs.reset(uid);
             self.faults.forget(uid);
             self.observer.refusals().forget_written(uid);
-            self.observer.forget_retention(uid);
-            self.observer.forget_owner(uid);
+            forget_retention(&self.observer, uid);
+            forget_owner(&self.observer, uid);
             self.retentions.forget(uid);
         }
     }
@@ -350,7 +353,7 @@ impl Context {
     where
         K: Resource<DynamicType = ()> + DeserializeOwned,
     {
-        let before = self.observer.recorded_status::<K>(meta).await?;
+        let before = recorded_status::<K>(&self.observer, meta).await?;
         if before.metadata.deletion_timestamp.is_some() {
             return Ok(Ok(before.stand_in()?));
         }

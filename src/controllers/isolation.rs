@@ -10,6 +10,7 @@ use rivven_fsm::{Decision, Kind};
 use tracing::{error, warn};
 
 use super::context::{Context, ReconcileError, named};
+use crate::observe::malformed::recorded_status;
 use crate::process::metrics::Category;
 use crate::process::panics::catch;
 
@@ -66,7 +67,7 @@ where
     K: Resource<DynamicType = ()>,
 {
     // Not from the cache: the reconcile may have written a status before it panicked.
-    let before = ctx.observer.recorded_status::<K>(object.meta()).await?;
+    let before = recorded_status::<K>(&ctx.observer, object.meta()).await?;
     if before.metadata.uid != object.meta().uid {
         return Ok(());
     }

@@ -15,7 +15,12 @@ use serde::de::DeserializeOwned;
 use super::context::{Context, ReconcileError};
 use crate::api::backup::Destination;
 use crate::api::{InheritedMetadata, RivvenBackup, RivvenRestore};
+use crate::execute::backup::{backup_step, record_success};
+use crate::execute::restore::restore_step;
 use crate::execute::{StepError, report};
+use crate::observe::backup::{archive_on_broker_volume, observe_backup};
+use crate::observe::connect::read_latest;
+use crate::observe::restore::observe_restore;
 use crate::observe::{BackupView, ObserveError, RestoreView, confirmed_losses};
 
 /// How often to look how far the work is.
@@ -76,7 +81,7 @@ pub(super) async fn reconcile<K: ByJobs>(
     let mut decision = object.decide(&view, ctx.now());
     if decision.steps.iter().any(K::begins) {
         // A new process may be shown a past in which it had not been done, and would do it twice.
-        let newest = ctx.observer.newest(&object).await?;
+        let newest = read_latest(&ctx.observer, &object).await?;
         let Some(newest) = newest.filter(|newest| newest.uid().as_ref() == Some(&uid)) else {
             return Ok(Action::await_change());
         };
@@ -124,9 +129,11 @@ fn with_warnings<S: Clone>(
     decision: &Decision<S>,
 ) -> Decision<S> {
     let not_allowed = ctx.observer.allowed().refused_of_jobs(inherited);
-    let shared = ctx
-        .observer
-        .shared_volume(&object.namespace().unwrap_or_default(), archive);
+    let shared = archive_on_broker_volume(
+        &ctx.observer,
+        &object.namespace().unwrap_or_default(),
+        archive,
+    );
     let decision = Warning::NOT_ALLOWED.report(decision.clone(), &not_allowed);
     Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, shared.as_slice())
 }
@@ -138,7 +145,7 @@ impl ByJobs for RivvenBackup {
     type Step = backup::Step;
 
     async fn look(&self, ctx: &Context) -> Result<Self::View, ObserveError> {
-        ctx.observer.backup_with_losses(self, ctx.now()).await
+        observe_backup(&ctx.observer, self, ctx.now()).await
     }
 
     fn decide(&self, (view, protected): &Self::View, now: DateTime<Utc>) -> Decision<backup::Step> {
@@ -176,8 +183,10 @@ impl ByJobs for RivvenBackup {
         step: &backup::Step,
     ) -> Result<String, StepError> {
         match step {
-            backup::Step::Note(success) => ctx.executor.note_backup(self, success, protected).await,
-            _ => ctx.executor.backup_step(self, view, step).await,
+            backup::Step::Note(success) => {
+                record_success(&ctx.executor, self, success, protected).await
+            }
+            _ => backup_step(&ctx.executor, self, view, step).await,
         }
     }
 
@@ -211,7 +220,7 @@ impl ByJobs for RivvenRestore {
     type Step = restore::Step;
 
     async fn look(&self, ctx: &Context) -> Result<RestoreView, ObserveError> {
-        ctx.observer.restore(self, ctx.now()).await
+        observe_restore(&ctx.observer, self, ctx.now()).await
     }
 
     fn decide(&self, view: &RestoreView, now: DateTime<Utc>) -> Decision<restore::Step> {
@@ -244,7 +253,7 @@ impl ByJobs for RivvenRestore {
         view: &RestoreView,
         step: &restore::Step,
     ) -> Result<String, StepError> {
-        ctx.executor.restore_step(self, view, step).await
+        restore_step(&ctx.executor, self, view, step).await
     }
 
     async fn record(

@@ -20,8 +20,12 @@ use super::canary;
 use super::context::{Context, ReconcileError};
 use crate::api::RivvenCluster;
 use crate::execute::StepError;
+use crate::execute::retention::delete_expired;
 use crate::observe::permits::Permits;
-use crate::observe::retention::RetentionTarget;
+use crate::observe::retention::{
+    RetentionTarget, expired_offsets, partition_logs, record_sizes, remember_retention,
+    retention_target, topics_and_time,
+};
 
 /// How many clusters are read at once: a page of records may take 20 MiB of memory.
 const READERS: usize = 2;
@@ -69,7 +73,7 @@ pub(super) async fn reconcile(
     let Ok(cluster) = &object.0 else {
         return Ok(Action::await_change());
     };
-    let Some(target) = ctx.observer.retention(cluster).await else {
+    let Some(target) = retention_target(&ctx.observer, cluster).await else {
         return Ok(Action::requeue(ctx.resync));
     };
     let uid = cluster.uid().unwrap_or_default();
@@ -85,7 +89,8 @@ pub(super) async fn reconcile(
             warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
             schedule.give_up();
         }
-        ctx.observer.note_retention(
+        remember_retention(
+            &ctx.observer,
             &uid,
             &target.rules,
             outcome.err().map(|error| error.to_string()),
@@ -103,7 +108,7 @@ async fn look(
     schedule: &mut Schedule,
 ) -> Result<(), StepError> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
-    let (listed, told) = ctx.observer.listed(target).await?;
+    let (listed, told) = topics_and_time(&ctx.observer, target).await?;
     for shortened in schedule.begin(&target.rules, listed, now, told) {
         let (reason, note) = shortened.announcement(grace);
         ctx.executor
@@ -112,7 +117,11 @@ async fn look(
     }
     let mut failed = weigh(ctx, target, schedule, grace).await.err();
     let mut writable = None;
-    let mut answers = std::pin::pin!(ctx.observer.aged(target, schedule.questions(grace)));
+    let mut answers = std::pin::pin!(expired_offsets(
+        &ctx.observer,
+        target,
+        schedule.questions(grace)
+    ));
     while let Some((question, answer)) = answers.next().await {
         match answer {
             Ok(answer) => {
@@ -149,7 +158,7 @@ async fn weigh(
     schedule: &mut Schedule,
     grace: Duration,
 ) -> Result<(), StepError> {
-    let logs = ctx.observer.logs(target, &schedule.to_weigh(grace)).await?;
+    let logs = partition_logs(&ctx.observer, target, &schedule.to_weigh(grace)).await?;
     schedule.see(logs);
     for _ in 0..PAGES {
         let Some(unread) = schedule.unread() else {
@@ -160,7 +169,7 @@ async fn weigh(
             .readers
             .acquire(&target.address.namespace)
             .await;
-        if let Some(page) = ctx.observer.weighed(target, &unread).await? {
+        if let Some(page) = record_sizes(&ctx.observer, target, &unread).await? {
             schedule.weigh(unread, &page);
         }
     }
@@ -185,9 +194,14 @@ async fn delete(
             canary::write(ctx, cluster).await?;
             *writable = Some(Instant::now());
         }
-        ctx.executor
-            .delete_expired(ctx.observer.brokers(), target, &topic, &offsets)
-            .await
+        delete_expired(
+            &ctx.executor,
+            ctx.observer.brokers(),
+            target,
+            &topic,
+            &offsets,
+        )
+        .await
     };
     if let Err(error) = deleted.await {
         schedule.forget(&topic);

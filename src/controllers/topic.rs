@@ -10,9 +10,11 @@ use rivven_fsm::{Decision, Kind, Phase};
 
 use super::context::{Context, ReconcileError};
 use crate::api::RivvenTopic;
+use crate::execute::topic::topic_step;
 use crate::execute::{StepError, report};
 use crate::observe::TopicView;
 use crate::observe::packed::Packed;
+use crate::observe::topic::observe_topic;
 use crate::process::topics::TopicFacts;
 
 const KIND: Kind = Kind::Topic;
@@ -64,7 +66,7 @@ async fn look(
     standing: &mut Standing,
     began: Instant,
 ) -> Result<Option<Action>, ReconcileError> {
-    let view = ctx.observer.topic(&standing.topic, standing.phase).await;
+    let view = observe_topic(&ctx.observer, &standing.topic, standing.phase).await;
     let decision = decide(&view.observation, ctx.now());
     if let Some(state) = &view.state {
         let (namespace, name) = (
@@ -116,10 +118,7 @@ async fn run_steps(
 ) -> Result<(), ReconcileError> {
     for (index, step) in decision.steps.iter().enumerate() {
         let topic = &mut standing.topic;
-        let outcome = ctx
-            .executor
-            .topic_step(topic, view, ctx.observer.brokers(), step)
-            .await;
+        let outcome = topic_step(&ctx.executor, topic, view, ctx.observer.brokers(), step).await;
         ctx.wrote(&topic.metadata);
         if outcome.is_ok() && step.is_told_by_the_phase() {
             ctx.count_step(KIND, topic, step.name(), &outcome);

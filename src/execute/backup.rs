@@ -11,55 +11,58 @@ use crate::api::RivvenBackup;
 use crate::names;
 use crate::observe::{BackupView, LastBackup};
 
-impl Executor {
-    /// Runs one step of a backup. The answer is what was done, for a person.
-    pub async fn backup_step(
-        &self,
-        backup: &mut RivvenBackup,
-        view: &BackupView,
-        step: &Step,
-    ) -> Result<String, StepError> {
-        match step {
-            Step::Note(_) | Step::Apply(_) => self.may_write()?,
-            Step::Delete { .. } => self.may_act().await?,
+/// Runs one step of a backup. The answer is what was done, for a person.
+pub(crate) async fn backup_step(
+    executor: &Executor,
+    backup: &mut RivvenBackup,
+    view: &BackupView,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::Note(_) | Step::Apply(_) => executor.may_write()?,
+        Step::Delete { .. } => executor.may_act().await?,
+    }
+    match step {
+        Step::Note(success) => record_success(executor, backup, success, &[]).await,
+        Step::Apply(object) => {
+            let (desired, live) = (view.desired.get(object), view.live.get(object));
+            executor.write(desired, live, None).await
         }
-        match step {
-            Step::Note(success) => self.note_backup(backup, success, &[]).await,
-            Step::Apply(object) => {
-                let (desired, live) = (view.desired.get(object), view.live.get(object));
-                self.write(desired, live, None).await
-            }
-            Step::Delete { object, uid } => {
-                let namespace = backup.namespace().unwrap_or_default();
-                let name = names::backup(&backup.name_any());
-                // Not before its pods are gone: two backups must not write into one archive.
-                let policy = Some(PropagationPolicy::Foreground);
-                match object {
-                    Object::Job => self.delete::<Job>(&namespace, &name, uid, policy).await,
-                    Object::CronJob => self.delete::<CronJob>(&namespace, &name, uid, policy).await,
-                }?;
-                Ok(format!("{} {name} deleted", object.kind()))
-            }
+        Step::Delete { object, uid } => {
+            let namespace = backup.namespace().unwrap_or_default();
+            let name = names::backup(&backup.name_any());
+            // Not before its pods are gone: two backups must not write into one archive.
+            let policy = Some(PropagationPolicy::Foreground);
+            match object {
+                Object::Job => executor.delete::<Job>(&namespace, &name, uid, policy).await,
+                Object::CronJob => {
+                    executor
+                        .delete::<CronJob>(&namespace, &name, uid, policy)
+                        .await
+                }
+            }?;
+            Ok(format!("{} {name} deleted", object.kind()))
         }
     }
+}
 
-    /// Records a success, and the restore points that it reported as protected.
-    pub(crate) async fn note_backup(
-        &self,
-        backup: &mut RivvenBackup,
-        success: &Success,
-        protected: &[String],
-    ) -> Result<String, StepError> {
-        self.may_write()?;
-        let last = LastBackup {
-            success: success.clone(),
-            protected: protected.to_vec(),
-        };
-        self.annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
-            .await?;
-        Ok(format!(
-            "noted that all records until {} are saved",
-            success.until
-        ))
-    }
+/// Records a success, and the restore points that it reported as protected.
+pub(crate) async fn record_success(
+    executor: &Executor,
+    backup: &mut RivvenBackup,
+    success: &Success,
+    protected: &[String],
+) -> Result<String, StepError> {
+    executor.may_write()?;
+    let last = LastBackup {
+        success: success.clone(),
+        protected: protected.to_vec(),
+    };
+    executor
+        .annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
+        .await?;
+    Ok(format!(
+        "noted that all records until {} are saved",
+        success.until
+    ))
 }

@@ -12,60 +12,61 @@ use crate::names;
 use crate::observe::canary::{Annotation, recorded};
 use crate::observe::{ClusterView, pod};
 
-impl Executor {
-    pub(super) async fn create_canary(
-        &self,
-        cluster: &RivvenCluster,
-        view: &ClusterView,
-        brokers: &Brokers,
-        container: &str,
-    ) -> Result<String, StepError> {
-        let Some((_, address)) = view.members.first() else {
-            return Err(StepError::Internal("the cluster has no broker".to_owned()));
-        };
-        if recorded(cluster).created {
-            // Closes the race with a watch that is behind: the topic may be missing because another
-            // container has started on an empty volume.
-            let live = Api::<Pod>::namespaced(self.client.clone(), &address.namespace)
-                .get_opt(&address.pod)
-                .await?;
-            if live.as_ref().and_then(pod::incarnation) != Some(container) {
-                return Err(StepError::Moved("the broker has restarted".to_owned()));
-            }
+pub(super) async fn create_canary(
+    executor: &Executor,
+    cluster: &RivvenCluster,
+    view: &ClusterView,
+    brokers: &Brokers,
+    container: &str,
+) -> Result<String, StepError> {
+    let Some((_, address)) = view.members.first() else {
+        return Err(StepError::Internal("the cluster has no broker".to_owned()));
+    };
+    if recorded(cluster).created {
+        // Closes the race with a watch that is behind: the topic may be missing because another
+        // container has started on an empty volume.
+        let live = Api::<Pod>::namespaced(executor.client.clone(), &address.namespace)
+            .get_opt(&address.pod)
+            .await?;
+        if live.as_ref().and_then(pod::incarnation) != Some(container) {
+            return Err(StepError::Moved("the broker has restarted".to_owned()));
         }
-        let topic = CanaryTopic {
-            brokers: brokers.clone(),
-            address: address.clone(),
-            container_id: container.to_owned(),
-            name: canary::topic(&cluster.uid().unwrap_or_default()),
-        };
-        // The next reconcile reports a disk that fails. Without its canary a broker still serves.
-        topic
-            .create()
-            .await
-            .map_err(|error| StepError::Moved(error.to_string()))?;
-        Ok(format!("topic {} created", topic.name))
     }
+    let topic = CanaryTopic {
+        brokers: brokers.clone(),
+        address: address.clone(),
+        container_id: container.to_owned(),
+        name: canary::topic(&cluster.uid().unwrap_or_default()),
+    };
+    // The next reconcile reports a disk that fails. Without its canary a broker still serves.
+    topic
+        .create()
+        .await
+        .map_err(|error| StepError::Moved(error.to_string()))?;
+    Ok(format!("topic {} created", topic.name))
+}
 
-    /// With the `resourceVersion`, so that it cannot undo a person's confirmation of a loss.
-    pub(crate) async fn record_canary(
-        &self,
-        cluster: &mut RivvenCluster,
-        state: &State,
-    ) -> Result<String, StepError> {
-        self.may_write()?;
-        let annotation = json!(Annotation {
-            cluster: cluster.uid(),
-            state: state.clone()
-        })
-        .to_string();
-        let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": { names::CANARY: annotation } });
-        self.write_metadata(cluster, metadata).await?;
-        Ok(format!("annotation {} updated", names::CANARY))
-    }
+/// With the `resourceVersion`, so that it cannot undo a person's confirmation of a loss.
+pub(crate) async fn record_canary(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    state: &State,
+) -> Result<String, StepError> {
+    executor.may_write()?;
+    let annotation = json!(Annotation {
+        cluster: cluster.uid(),
+        state: state.clone()
+    })
+    .to_string();
+    let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": { names::CANARY: annotation } });
+    executor.write_metadata(cluster, metadata).await?;
+    Ok(format!("annotation {} updated", names::CANARY))
+}
 
-    pub(crate) async fn write_canary(&self, topic: &CanaryTopic) -> Result<(), StepError> {
-        self.may_write()?;
-        Ok(topic.write().await?)
-    }
+pub(crate) async fn write_canary(
+    executor: &Executor,
+    topic: &CanaryTopic,
+) -> Result<(), StepError> {
+    executor.may_write()?;
+    Ok(topic.write().await?)
 }

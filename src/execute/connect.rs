@@ -10,70 +10,76 @@ use rivven_fsm::connect::{NewTopic, Object, Step, is_job};
 use serde_json::{Value, json};
 
 use super::cluster::random_hex;
+use super::refusals::remember_rejected_topic;
 use super::{Executor, StepError, apply};
 use crate::api::RivvenConnect;
 use crate::broker::Brokers;
 use crate::names;
 use crate::observe::ConnectView;
 
-impl Executor {
-    /// Runs one step of a connect. The answer is what was done, for a person.
-    pub async fn connect_step(
-        &self,
-        connect: &RivvenConnect,
-        view: &ConnectView,
-        brokers: &Brokers,
-        step: &Step,
-    ) -> Result<String, StepError> {
-        match step {
-            Step::AddFinalizer | Step::Apply(_) => self.may_write()?,
-            _ => self.may_act().await?,
+/// Runs one step of a connect. The answer is what was done, for a person.
+pub(crate) async fn connect_step(
+    executor: &Executor,
+    connect: &RivvenConnect,
+    view: &ConnectView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::AddFinalizer | Step::Apply(_) => executor.may_write()?,
+        _ => executor.may_act().await?,
+    }
+    match step {
+        Step::AddFinalizer => executor
+            .set_finalizer(connect, true)
+            .await
+            .map(|()| "finalizer added".to_owned()),
+        Step::RemoveFinalizer => executor
+            .set_finalizer(connect, false)
+            .await
+            .map(|()| "finalizer removed".to_owned()),
+        Step::CreateTopic { topic, assignments } => {
+            let outcome = create_topic(view, brokers, topic, assignments).await;
+            remember_rejected_topic(executor, &view.observation.cluster, topic, outcome)
         }
-        match step {
-            Step::AddFinalizer => self
-                .set_finalizer(connect, true)
-                .await
-                .map(|()| "finalizer added".to_owned()),
-            Step::RemoveFinalizer => self
-                .set_finalizer(connect, false)
-                .await
-                .map(|()| "finalizer removed".to_owned()),
-            Step::CreateTopic { topic, assignments } => {
-                let outcome = create_topic(view, brokers, topic, assignments).await;
-                self.remember_topic(&view.observation.cluster, topic, outcome)
+        Step::Apply(object) => apply_connect(executor, view, *object).await,
+        Step::DeleteWorker { index, uid } => {
+            // Foreground: it stays until its pods are gone, so that what it runs is told until
+            // then.
+            let policy = Some(PropagationPolicy::Foreground);
+            let name = names::worker(&connect.name_any(), *index);
+            let namespace = connect.namespace().unwrap_or_default();
+            if is_job(*index) {
+                executor
+                    .delete::<Job>(&namespace, &name, uid, policy)
+                    .await?;
+            } else {
+                executor
+                    .delete::<Deployment>(&namespace, &name, uid, policy)
+                    .await?;
             }
-            Step::Apply(object) => self.apply_connect(view, *object).await,
-            Step::DeleteWorker { index, uid } => {
-                // Foreground: it stays until its pods are gone, so that what it runs is told until
-                // then.
-                let policy = Some(PropagationPolicy::Foreground);
-                let name = names::worker(&connect.name_any(), *index);
-                let namespace = connect.namespace().unwrap_or_default();
-                if is_job(*index) {
-                    self.delete::<Job>(&namespace, &name, uid, policy).await?;
-                } else {
-                    self.delete::<Deployment>(&namespace, &name, uid, policy)
-                        .await?;
-                }
-                Ok(format!("{} {name} deleted", Object::Worker(*index).kind()))
-            }
-            Step::DeleteObject { object, uid } => {
-                let live = view.live.get(object).unwrap_or(&Value::Null);
-                apply::delete(&self.client, live, uid).await?;
-                let name = live["metadata"]["name"].as_str().unwrap_or_default();
-                Ok(format!("{} {name} deleted", object.kind()))
-            }
+            Ok(format!("{} {name} deleted", Object::Worker(*index).kind()))
+        }
+        Step::DeleteObject { object, uid } => {
+            let live = view.live.get(object).unwrap_or(&Value::Null);
+            apply::delete(&executor.client, live, uid).await?;
+            let name = live["metadata"]["name"].as_str().unwrap_or_default();
+            Ok(format!("{} {name} deleted", object.kind()))
         }
     }
+}
 
-    async fn apply_connect(&self, view: &ConnectView, object: Object) -> Result<String, StepError> {
-        let secret = match object {
-            Object::Secret(index) => Some(secret_data(view, index)?),
-            _ => None,
-        };
-        let (desired, live) = (view.desired.get(&object), view.live.get(&object));
-        self.write(desired, live, secret).await
-    }
+async fn apply_connect(
+    executor: &Executor,
+    view: &ConnectView,
+    object: Object,
+) -> Result<String, StepError> {
+    let secret = match object {
+        Object::Secret(index) => Some(secret_data(view, index)?),
+        _ => None,
+    };
+    let (desired, live) = (view.desired.get(&object), view.live.get(&object));
+    executor.write(desired, live, secret).await
 }
 
 /// The content of a worker's Secret: its variables, and the salt that it has or a new one.

@@ -2,20 +2,20 @@
 //! decides nothing.
 
 pub(crate) mod apply;
-mod backup;
-mod canary;
-mod cluster;
-mod connect;
-mod error;
-mod event_correlator;
-mod events;
-mod metadata;
-mod refusals;
+pub(crate) mod backup;
+pub(crate) mod canary;
+pub(crate) mod cluster;
+pub(crate) mod connect;
+pub(crate) mod error;
+pub(crate) mod event_correlator;
+pub(crate) mod events;
+pub(crate) mod metadata;
+pub(crate) mod refusals;
 pub mod report;
-mod restore;
-mod retention;
+pub(crate) mod restore;
+pub(crate) mod retention;
 pub mod status;
-mod topic;
+pub(crate) mod topic;
 
 use std::sync::Arc;
 

@@ -11,36 +11,38 @@ use crate::api::RivvenRestore;
 use crate::names;
 use crate::observe::RestoreView;
 
-impl Executor {
-    /// Runs one step of a restore. The answer is what was done, for a person.
-    pub async fn restore_step(
-        &self,
-        restore: &mut RivvenRestore,
-        view: &RestoreView,
-        step: &Step,
-    ) -> Result<String, StepError> {
-        match step {
-            Step::Note(_) | Step::Apply => self.may_write()?,
-            Step::Delete { .. } => self.may_act().await?,
+/// Runs one step of a restore. The answer is what was done, for a person.
+pub(crate) async fn restore_step(
+    executor: &Executor,
+    restore: &mut RivvenRestore,
+    view: &RestoreView,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::Note(_) | Step::Apply => executor.may_write()?,
+        Step::Delete { .. } => executor.may_act().await?,
+    }
+    match step {
+        Step::Note(outcome) => {
+            let noted = json!(outcome).to_string();
+            executor
+                .annotate(restore, names::LAST_RESTORE, &noted)
+                .await?;
+            Ok(format!(
+                "noted that {} records were written",
+                if outcome.dry_run { 0 } else { outcome.written }
+            ))
         }
-        match step {
-            Step::Note(outcome) => {
-                let noted = json!(outcome).to_string();
-                self.annotate(restore, names::LAST_RESTORE, &noted).await?;
-                Ok(format!(
-                    "noted that {} records were written",
-                    if outcome.dry_run { 0 } else { outcome.written }
-                ))
-            }
-            Step::Apply => self.write(view.desired.as_ref(), None, None).await,
-            Step::Delete { uid } => {
-                let namespace = restore.namespace().unwrap_or_default();
-                let name = names::publish(&restore.name_any());
-                // Not before its pods are gone: two must not write into one topic.
-                let policy = Some(PropagationPolicy::Foreground);
-                self.delete::<Job>(&namespace, &name, uid, policy).await?;
-                Ok(format!("Job {name} deleted"))
-            }
+        Step::Apply => executor.write(view.desired.as_ref(), None, None).await,
+        Step::Delete { uid } => {
+            let namespace = restore.namespace().unwrap_or_default();
+            let name = names::publish(&restore.name_any());
+            // Not before its pods are gone: two must not write into one topic.
+            let policy = Some(PropagationPolicy::Foreground);
+            executor
+                .delete::<Job>(&namespace, &name, uid, policy)
+                .await?;
+            Ok(format!("Job {name} deleted"))
         }
     }
 }

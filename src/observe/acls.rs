@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Observer;
-use super::topic::made_there;
+use super::topic::{made_there, manages_topic, unreadable_scopes};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::{self, capabilities_of};
 use crate::names;
@@ -35,118 +35,117 @@ pub fn is_accepted(topic: &RivvenTopic) -> bool {
     })
 }
 
-impl Observer {
-    /// Puts the access rules of all topics of a cluster into its ConfigMap.
-    pub(super) fn add_acls(&self, cluster: &RivvenCluster, desired: &mut Value) {
-        let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-        let live = self
+/// Puts the access rules of all topics of a cluster into its ConfigMap.
+pub(super) fn add_acls(observer: &Observer, cluster: &RivvenCluster, desired: &mut Value) {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let live = observer
+        .caches
+        .config_maps
+        .get(&namespace, &names::config_map(&name));
+    let before = live
+        .as_ref()
+        .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY));
+    let others = desired["data"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, text)| text.as_str());
+    let rules = collect_acls(observer, cluster, before.map_or("", String::as_str));
+    let file = acls::file(&rules, others.map(str::len).sum());
+    desired["data"][names::ACLS_KEY] = Value::String(file);
+}
+
+/// Of a topic whose spec is refused, or was not looked at yet, the rules stay as they are
+/// `written`: a number of partitions that cannot be must not cut its clients off. So they do
+/// where the object that says them cannot be read.
+fn collect_acls(observer: &Observer, cluster: &RivvenCluster, written: &str) -> Arc<Rules> {
+    let mut gathered = observer.acls.lock();
+    gathered.retain(|_, (at, _)| at.elapsed() < GATHERED_FOR);
+    let (_, rules) = gathered
+        .entry((cluster.uid(), cluster.metadata.generation))
+        .or_insert_with(|| {
+            let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+            let all_read = unreadable_scopes::<RivvenTopic>(observer, &home, &name).is_empty();
+            let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
+            for (namespace, name) in observer.caches.topic_names.of(Some((&home, &name))) {
+                let Some(found) = observer.caches.topics.get(&namespace, &name) else {
+                    continue;
+                };
+                let topic = found.unpack();
+                let is_read = topic.is_ok();
+                // Most topics have no rules, and then matter only to what may be said
+                // elsewhere.
+                let counts =
+                    |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
+                let topic = topic.ok().or_else(|| found.outline()).filter(counts);
+                let Some(topic) = topic.filter(|topic| made_there(topic, cluster)) else {
+                    continue;
+                };
+                let name = topic.topic_name();
+                if !manages_topic(observer, &topic, cluster) {
+                    // Its earlier rules are not kept for an object that cannot be read.
+                    known.insert(name);
+                    continue;
+                }
+                let lines = if is_read && (topic.spec.acls.is_empty() || is_accepted(&topic)) {
+                    acls::entries(&name, &topic.spec.acls)
+                } else {
+                    acls::found(written, &name)
+                };
+                rules.entry(namespace).or_default().extend(lines);
+                known.insert(name);
+            }
+            if !all_read {
+                let others = acls::found_beside(written, &known);
+                rules.entry(home).or_default().extend(others);
+            }
+            (Instant::now(), Arc::new(rules))
+        });
+    Arc::clone(rules)
+}
+
+/// Whether the access rules of a topic whose cluster is Ready are in force.
+pub(super) fn acl_state(observer: &Observer, topic: &RivvenTopic) -> Acls {
+    let own = topic.namespace().unwrap_or_default();
+    let (home, cluster_name) = topic.spec.cluster_ref.target(&own);
+    let found = observer.caches.clusters.get(home, cluster_name);
+    let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
+        return Acls::None;
+    };
+    if topic.spec.acls.is_empty() {
+        return Acls::None;
+    }
+    let (map, name) = (
+        observer
             .caches
             .config_maps
-            .get(&namespace, &names::config_map(&name));
-        let before = live
-            .as_ref()
-            .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY));
-        let others = desired["data"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter_map(|(_, text)| text.as_str());
-        let rules = self.gathered(cluster, before.map_or("", String::as_str));
-        let file = acls::file(&rules, others.map(str::len).sum());
-        desired["data"][names::ACLS_KEY] = Value::String(file);
-    }
-
-    /// Of a topic whose spec is refused, or was not looked at yet, the rules stay as they are
-    /// `written`: a number of partitions that cannot be must not cut its clients off. So they do
-    /// where the object that says them cannot be read.
-    fn gathered(&self, cluster: &RivvenCluster, written: &str) -> Arc<Rules> {
-        let mut gathered = self.acls.lock();
-        gathered.retain(|_, (at, _)| at.elapsed() < GATHERED_FOR);
-        let (_, rules) = gathered
-            .entry((cluster.uid(), cluster.metadata.generation))
-            .or_insert_with(|| {
-                let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-                let all_read = self.unread::<RivvenTopic>(&home, &name).is_empty();
-                let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
-                for (namespace, name) in self.caches.topic_names.of(Some((&home, &name))) {
-                    let Some(found) = self.caches.topics.get(&namespace, &name) else {
-                        continue;
-                    };
-                    let topic = found.unpack();
-                    let is_read = topic.is_ok();
-                    // Most topics have no rules, and then matter only to what may be said
-                    // elsewhere.
-                    let counts =
-                        |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
-                    let topic = topic.ok().or_else(|| found.outline()).filter(counts);
-                    let Some(topic) = topic.filter(|topic| made_there(topic, cluster)) else {
-                        continue;
-                    };
-                    let name = topic.topic_name();
-                    if !self.manages(&topic, cluster) {
-                        // Its earlier rules are not kept for an object that cannot be read.
-                        known.insert(name);
-                        continue;
-                    }
-                    let lines = if is_read && (topic.spec.acls.is_empty() || is_accepted(&topic)) {
-                        acls::entries(&name, &topic.spec.acls)
-                    } else {
-                        acls::found(written, &name)
-                    };
-                    rules.entry(namespace).or_default().extend(lines);
-                    known.insert(name);
-                }
-                if !all_read {
-                    let others = acls::found_beside(written, &known);
-                    rules.entry(home).or_default().extend(others);
-                }
-                (Instant::now(), Arc::new(rules))
-            });
-        Arc::clone(rules)
-    }
-
-    /// Whether the access rules of a topic whose cluster is Ready are in force.
-    pub(super) fn acls(&self, topic: &RivvenTopic) -> Acls {
-        let own = topic.namespace().unwrap_or_default();
-        let (home, cluster_name) = topic.spec.cluster_ref.target(&own);
-        let found = self.caches.clusters.get(home, cluster_name);
-        let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
-            return Acls::None;
-        };
-        if topic.spec.acls.is_empty() {
-            return Acls::None;
+            .get(home, &names::config_map(cluster_name)),
+        topic.topic_name(),
+    );
+    match map
+        .as_ref()
+        .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY))
+    {
+        Some(file) if acls::found(file, &name) == acls::entries(&name, &topic.spec.acls) => {
+            Acls::Written
         }
-        let (map, name) = (
-            self.caches
-                .config_maps
-                .get(home, &names::config_map(cluster_name)),
-            topic.topic_name(),
-        );
-        match map
-            .as_ref()
-            .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY))
-        {
-            Some(file) if acls::found(file, &name) == acls::entries(&name, &topic.spec.acls) => {
-                Acls::Written
-            }
-            Some(file) if file.starts_with(acls::TOO_MANY) => Acls::TooMany,
-            Some(_) => Acls::Missing,
-            None => {
-                let version = cluster
-                    .status
-                    .as_ref()
-                    .and_then(|status| status.version.as_deref())
-                    .unwrap_or_default();
-                let annotation = cluster
-                    .annotations()
-                    .get(broker::capabilities::ANNOTATION)
-                    .map(String::as_str);
-                let able = capabilities_of(version, cluster.spec.replicas, annotation);
-                match (able.is_ok_and(|able| able.acls), cluster.spec.auth.enabled) {
-                    (false, _) => Acls::NotSupported,
-                    (true, false) => Acls::Anybody,
-                    (true, true) => Acls::Missing,
-                }
+        Some(file) if file.starts_with(acls::TOO_MANY) => Acls::TooMany,
+        Some(_) => Acls::Missing,
+        None => {
+            let version = cluster
+                .status
+                .as_ref()
+                .and_then(|status| status.version.as_deref())
+                .unwrap_or_default();
+            let annotation = cluster
+                .annotations()
+                .get(broker::capabilities::ANNOTATION)
+                .map(String::as_str);
+            let able = capabilities_of(version, cluster.spec.replicas, annotation);
+            match (able.is_ok_and(|able| able.acls), cluster.spec.auth.enabled) {
+                (false, _) => Acls::NotSupported,
+                (true, false) => Acls::Anybody,
+                (true, true) => Acls::Missing,
             }
         }
     }

@@ -23,21 +23,23 @@ pub(super) enum Attempt<'a> {
     Disrupted,
 }
 
-impl Observer {
-    /// The pods of these Jobs, the oldest first. Labels prove nothing: a pod counts if one of the Jobs,
-    /// by their uids, controls it.
-    pub(super) fn attempts(&self, namespace: &str, jobs: &BTreeSet<&str>) -> Vec<Arc<Pod>> {
-        let is_theirs = |pod: &Pod| jobs.iter().any(|job| is_controlled(pod.meta(), job));
-        let mut pods = self.caches.pods.select(namespace, is_theirs);
-        pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(pod::time));
-        pods
-    }
+/// The pods of these Jobs, the oldest first. Labels prove nothing: a pod counts if one of the Jobs,
+/// by their uids, controls it.
+pub(super) fn pods_of_jobs(
+    observer: &Observer,
+    namespace: &str,
+    jobs: &BTreeSet<&str>,
+) -> Vec<Arc<Pod>> {
+    let is_theirs = |pod: &Pod| jobs.iter().any(|job| is_controlled(pod.meta(), job));
+    let mut pods = observer.caches.pods.select(namespace, is_theirs);
+    pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(pod::time));
+    pods
+}
 
-    /// How much of its work this pod has done, if it can be asked.
-    pub(super) async fn progress(&self, pod: Option<&Pod>) -> Option<u8> {
-        let address = pod::address(pod?, names::PROGRESS_PORT)?;
-        self.brokers.progress(&address).await
-    }
+/// How much of its work this pod has done, if it can be asked.
+pub(super) async fn read_progress(observer: &Observer, pod: Option<&Pod>) -> Option<u8> {
+    let address = pod::address(pod?, names::PROGRESS_PORT)?;
+    observer.brokers.progress(&address).await
 }
 
 pub(super) fn outcome(pod: &Pod) -> Attempt<'_> {

@@ -17,13 +17,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::attempts::{Attempt, has_ended, is_controlled, of_job, outcome};
+use super::attempts::{
+    Attempt, has_ended, is_controlled, of_job, outcome, pods_of_jobs, read_progress,
+};
 use super::caches::Cache;
 use super::key::identity;
 use super::last_backup::{CLOCK_SKEW, LastBackup, confirmed_losses, point_time};
-use super::live::value;
+use super::live::{compare_object, value};
 use super::read_cache::Key;
-use super::{ObserveError, Observer, canary, pod};
+use super::{ObserveError, Observer, canary, pod, read_named};
 use crate::api::backup::{Destination, Retention};
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::names;
@@ -63,275 +65,280 @@ struct Runs {
     running: Option<Arc<Pod>>,
 }
 
-impl Observer {
-    /// Looks at a backup.
-    pub async fn backup(
-        &self,
-        backup: &RivvenBackup,
-        now: DateTime<Utc>,
-    ) -> Result<BackupView, ObserveError> {
-        Ok(self.backup_with_losses(backup, now).await?.0)
-    }
+/// The same, with the restore points that the last run reported as protected.
+pub(crate) async fn observe_backup(
+    observer: &Observer,
+    backup: &RivvenBackup,
+    now: DateTime<Utc>,
+) -> Result<(BackupView, Vec<String>), ObserveError> {
+    let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
+    let noted = LastBackup::of(backup, now);
+    let object = names::backup(name);
+    let cron_job = observer.caches.cron_jobs.get(namespace, &object);
+    let cron_job = cron_job.filter(|live| is_controlled(live.meta(), uid));
+    let job = observer.caches.jobs.get(namespace, &object);
+    let job = job.filter(|live| is_controlled(live.meta(), uid));
+    let owners = [
+        Some(uid),
+        cron_job
+            .as_deref()
+            .and_then(|live| live.meta().uid.as_deref()),
+    ];
+    let runs = runs_since(observer, namespace, name, &owners, noted.as_ref(), now);
+    let newest = runs.success.as_ref().or(noted.as_ref());
+    let protected = newest
+        .map(|last| last.protected.clone())
+        .unwrap_or_default();
 
-    /// The same, with the restore points that the last run reported as protected.
-    pub(crate) async fn backup_with_losses(
-        &self,
-        backup: &RivvenBackup,
-        now: DateTime<Utc>,
-    ) -> Result<(BackupView, Vec<String>), ObserveError> {
-        let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
-        let noted = LastBackup::of(backup, now);
-        let object = names::backup(name);
-        let cron_job = self.caches.cron_jobs.get(namespace, &object);
-        let cron_job = cron_job.filter(|live| is_controlled(live.meta(), uid));
-        let job = self.caches.jobs.get(namespace, &object);
-        let job = job.filter(|live| is_controlled(live.meta(), uid));
-        let owners = [
-            Some(uid),
-            cron_job
-                .as_deref()
-                .and_then(|live| live.meta().uid.as_deref()),
-        ];
-        let runs = self.runs(namespace, name, &owners, noted.as_ref(), now);
-        let newest = runs.success.as_ref().or(noted.as_ref());
-        let protected = newest
-            .map(|last| last.protected.clone())
-            .unwrap_or_default();
-
-        let progress = self.progress(runs.running.as_deref()).await;
-        let mut observation = fsm::Observation {
-            recorded: backup
-                .status
-                .as_ref()
-                .and_then(|status| status.phase)
-                .map(Into::into),
-            deletion: backup.metadata.deletion_timestamp.is_some(),
-            requested: fsm::RequestedSpec {
-                suspended: spec.suspend,
-                problems: spec.problems(name),
-                unsupported: self.without_backups(namespace, &spec.cluster_ref.name),
-            },
-            // The records of a broker that refuses writes can still be saved.
-            cluster: canary::referred_despite(
-                self,
-                namespace,
-                &spec.cluster_ref,
-                &[
-                    Reason::RecordsGone,
-                    Reason::MembershipLost,
-                    Reason::WritesRefused,
-                ],
-            ),
-            prerequisites: self.credentials_for(namespace, &spec.destination).await?,
-            objects: Vec::new(),
-            noted: noted.map(|last| last.success),
-            unnoted: runs.success.map(|last| last.success),
-            failed: runs.failed.map(|pod| pod::facts(&pod)),
-            running: runs.running.map(|pod| pod::facts(&pod)),
-            due: None,
-        };
-        let last = observation.last();
-
-        // The first backup is made at once, so that its user sees whether it can be made. Kubernetes
-        // makes the others by itself, never while the first one is under way: whoever prunes an
-        // archive must be alone.
-        let is_first = last.is_none() && cron_job.is_none();
-        let is_over = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
-        let input = render::Input {
-            name,
+    let progress = read_progress(observer, runs.running.as_deref()).await;
+    let mut observation = fsm::Observation {
+        recorded: backup
+            .status
+            .as_ref()
+            .and_then(|status| status.phase)
+            .map(Into::into),
+        deletion: backup.metadata.deletion_timestamp.is_some(),
+        requested: fsm::RequestedSpec {
+            suspended: spec.suspend,
+            problems: spec.problems(name),
+            unsupported: archive_unsupported(observer, namespace, &spec.cluster_ref.name),
+        },
+        // The records of a broker that refuses writes can still be saved.
+        cluster: canary::referred_despite(
+            observer,
             namespace,
-            uid,
-            spec,
-            image: self.backup_image.as_deref().unwrap_or_default(),
-            since: &since(cron_job.as_deref(), spec, now),
+            &spec.cluster_ref,
+            &[
+                Reason::RecordsGone,
+                Reason::MembershipLost,
+                Reason::WritesRefused,
+            ],
+        ),
+        prerequisites: archive_prerequisites(observer, namespace, &spec.destination).await?,
+        objects: Vec::new(),
+        noted: noted.map(|last| last.success),
+        unnoted: runs.success.map(|last| last.success),
+        failed: runs.failed.map(|pod| pod::facts(&pod)),
+        running: runs.running.map(|pod| pod::facts(&pod)),
+        due: None,
+    };
+    let last = observation.last();
+
+    // The first backup is made at once, so that its user sees whether it can be made. Kubernetes
+    // makes the others by itself, never while the first one is under way: whoever prunes an
+    // archive must be alone.
+    let is_first = last.is_none() && cron_job.is_none();
+    let is_over = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
+    let input = render::Input {
+        name,
+        namespace,
+        uid,
+        spec,
+        image: observer.backup_image.as_deref().unwrap_or_default(),
+        since: &since(cron_job.as_deref(), spec, now),
+    };
+    let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
+    if spec.schedule.is_some() && is_over {
+        desired.insert(Object::CronJob, desired_cron_job(observer, backup, &input));
+        let found = cached_or_read(observer, &observer.caches.cron_jobs, namespace, &object);
+        live.extend(found.await?.map(|found| (Object::CronJob, found)));
+    } else if let Some(cron_job) = &cron_job {
+        let surplus = Presence::Surplus {
+            uid: cron_job.uid().unwrap_or_default(),
         };
-        let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
-        if spec.schedule.is_some() && is_over {
-            desired.insert(Object::CronJob, self.cron_job(backup, &input));
-            let found = self.object(&self.caches.cron_jobs, namespace, &object);
-            live.extend(found.await?.map(|found| (Object::CronJob, found)));
-        } else if let Some(cron_job) = &cron_job {
-            let surplus = Presence::Surplus {
-                uid: cron_job.uid().unwrap_or_default(),
-            };
-            observation.objects.push((Object::CronJob, surplus));
-        }
-        if is_first && (!spec.suspend || job.is_some()) {
-            desired.insert(Object::Job, render::job(&input));
-            let found = self.object(&self.caches.jobs, namespace, &object);
-            live.extend(found.await?.map(|found| (Object::Job, found)));
-        }
-        for (object, desired) in &desired {
-            let live = live.get(object);
-            let presence = match object {
-                Object::Job => of_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
-                Object::CronJob => self.presence(desired, live, uid),
-            };
-            observation.objects.push((*object, presence));
-        }
-
-        let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
-        let after = |time| schedule::next(schedule?, &spec.time_zone, time);
-        let begun = cron_job.as_deref().and_then(noted_since);
-        observation.due = begun
-            .and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
-        let view = BackupView {
-            observation,
-            next: after(now),
-            progress,
-            desired,
-            live,
+        observation.objects.push((Object::CronJob, surplus));
+    }
+    if is_first && (!spec.suspend || job.is_some()) {
+        desired.insert(Object::Job, render::job(&input));
+        let found = cached_or_read(observer, &observer.caches.jobs, namespace, &object);
+        live.extend(found.await?.map(|found| (Object::Job, found)));
+    }
+    for (object, desired) in &desired {
+        let live = live.get(object);
+        let presence = match object {
+            Object::Job => of_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
+            Object::CronJob => compare_object(observer, desired, live, uid),
         };
-        Ok((view, protected))
+        observation.objects.push((*object, presence));
     }
 
-    /// No restore point is deleted while the records of the cluster are gone.
-    fn cron_job(&self, backup: &RivvenBackup, input: &render::Input<'_>) -> Value {
-        let mut spec = backup.spec.clone();
-        let cluster = self
-            .caches
-            .clusters
-            .get(input.namespace, &spec.cluster_ref.name);
-        if cluster.is_some_and(|cluster| cluster.0.as_ref().is_ok_and(canary::are_records_gone)) {
-            spec.retention = Retention::default();
-        }
-        render::confirming(
-            &render::Input {
-                spec: &spec,
-                ..*input
-            },
-            &confirmed_losses(backup),
-        )
-    }
+    let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
+    let after = |time| schedule::next(schedule?, &spec.time_zone, time);
+    let begun = cron_job.as_deref().and_then(noted_since);
+    observation.due =
+        begun.and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
+    let view = BackupView {
+        observation,
+        next: after(now),
+        progress,
+        desired,
+        live,
+    };
+    Ok((view, protected))
+}
 
-    /// What stands in the way of any backup of the cluster, and of any restore.
-    pub(super) fn without_backups(&self, namespace: &str, cluster: &str) -> Vec<String> {
-        let mut lacks = Vec::new();
-        if self.backup_image.is_none() {
-            lacks.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
-        }
-        let cluster = self.caches.clusters.get(namespace, cluster);
-        let asks = cluster.is_some_and(|cluster| {
-            let spec = cluster.0.as_ref().map(|cluster| &cluster.spec);
-            spec.is_ok_and(|spec| spec.tls.enabled || spec.auth.enabled)
-        });
-        if asks {
-            lacks.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
-        }
-        lacks
+/// No restore point is deleted while the records of the cluster are gone.
+fn desired_cron_job(
+    observer: &Observer,
+    backup: &RivvenBackup,
+    input: &render::Input<'_>,
+) -> Value {
+    let mut spec = backup.spec.clone();
+    let cluster = observer
+        .caches
+        .clusters
+        .get(input.namespace, &spec.cluster_ref.name);
+    if cluster.is_some_and(|cluster| cluster.0.as_ref().is_ok_and(canary::are_records_gone)) {
+        spec.retention = Retention::default();
     }
+    render::confirming(
+        &render::Input {
+            spec: &spec,
+            ..*input
+        },
+        &confirmed_losses(backup),
+    )
+}
 
-    /// The Secret with the credentials of the archive.
-    pub(super) async fn credentials_for(
-        &self,
-        namespace: &str,
-        archive: &Destination,
-    ) -> Result<Vec<Prerequisite>, ObserveError> {
-        let Some(name) = &archive.secret_name else {
-            return Ok(Vec::new());
-        };
-        Ok(vec![Prerequisite {
-            what: format!("Secret {name}"),
-            present: Some(self.secret_exists(namespace, name).await?),
-        }])
+/// What stands in the way of any backup of the cluster, and of any restore.
+pub(super) fn archive_unsupported(
+    observer: &Observer,
+    namespace: &str,
+    cluster: &str,
+) -> Vec<String> {
+    let mut lacks = Vec::new();
+    if observer.backup_image.is_none() {
+        lacks.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
-
-    async fn secret_exists(&self, namespace: &str, name: &str) -> Result<bool, ObserveError> {
-        let key = Key::shared(namespace, format!("metadata of {name}"));
-        if self.read_cache.get::<()>(&key).is_some() {
-            return Ok(true);
-        }
-        let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
-        let found = api
-            .get_metadata_opt(name)
-            .await
-            .map_err(ObserveError::reading("Secret", namespace, name))?;
-        Ok(found
-            .inspect(|_| self.read_cache.insert(key, (), 0))
-            .is_some())
+    let cluster = observer.caches.clusters.get(namespace, cluster);
+    let asks = cluster.is_some_and(|cluster| {
+        let spec = cluster.0.as_ref().map(|cluster| &cluster.spec);
+        spec.is_ok_and(|spec| spec.tls.enabled || spec.auth.enabled)
+    });
+    if asks {
+        lacks.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
     }
+    lacks
+}
 
-    /// Says so if the archive is on the volume of a broker.
-    pub(crate) fn shared_volume(&self, namespace: &str, archive: &Destination) -> Option<String> {
-        let name = archive.claim_name.as_ref()?;
-        let claim = self.caches.claims.get(namespace, name)?;
-        let is_a_brokers = claim.labels().contains_key(names::CLUSTER_UID);
-        is_a_brokers.then(|| format!("claimName: {name} is the volume of a broker"))
+/// The Secret with the credentials of the archive.
+pub(super) async fn archive_prerequisites(
+    observer: &Observer,
+    namespace: &str,
+    archive: &Destination,
+) -> Result<Vec<Prerequisite>, ObserveError> {
+    let Some(name) = &archive.secret_name else {
+        return Ok(Vec::new());
+    };
+    Ok(vec![Prerequisite {
+        what: format!("Secret {name}"),
+        present: Some(secret_exists(observer, namespace, name).await?),
+    }])
+}
+
+async fn secret_exists(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<bool, ObserveError> {
+    let key = Key::shared(namespace, format!("metadata of {name}"));
+    if observer.read_cache.get::<()>(&key).is_some() {
+        return Ok(true);
     }
+    let api = Api::<Secret>::namespaced(observer.client.clone(), namespace);
+    let found = api
+        .get_metadata_opt(name)
+        .await
+        .map_err(ObserveError::reading("Secret", namespace, name))?;
+    Ok(found
+        .inspect(|_| observer.read_cache.insert(key, (), 0))
+        .is_some())
+}
 
-    /// An object by name: from the cache or, as the watches show only objects with the operator's
-    /// labels and a foreign one need not have them, from the API server.
-    pub(super) async fn object<K>(
-        &self,
-        cache: &Cache<K>,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Value>, ObserveError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Serialize,
-    {
-        if let Some(found) = cache.get(namespace, name) {
-            return value(found.as_ref()).map(Some);
-        }
-        let found = self.read::<K>(namespace, name).await?;
-        found.as_ref().map(value).transpose()
+/// Says so if the archive is on the volume of a broker.
+pub(crate) fn archive_on_broker_volume(
+    observer: &Observer,
+    namespace: &str,
+    archive: &Destination,
+) -> Option<String> {
+    let name = archive.claim_name.as_ref()?;
+    let claim = observer.caches.claims.get(namespace, name)?;
+    let is_a_brokers = claim.labels().contains_key(names::CLUSTER_UID);
+    is_a_brokers.then(|| format!("claimName: {name} is the volume of a broker"))
+}
+
+/// An object by name: from the cache or, as the watches show only objects with the operator's
+/// labels and a foreign one need not have them, from the API server.
+pub(super) async fn cached_or_read<K>(
+    observer: &Observer,
+    cache: &Cache<K>,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Value>, ObserveError>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Serialize,
+{
+    if let Some(found) = cache.get(namespace, name) {
+        return value(found.as_ref()).map(Some);
     }
+    let found = read_named::<K>(observer, namespace, name).await?;
+    found.as_ref().map(value).transpose()
+}
 
-    /// What became of the pods since the success that is `noted`, of Jobs that one of the `owners`
-    /// controls.
-    fn runs(
-        &self,
-        namespace: &str,
-        name: &str,
-        owners: &[Option<&str>],
-        noted: Option<&LastBackup>,
-        now: DateTime<Utc>,
-    ) -> Runs {
-        let is_labelled = |meta: &ObjectMeta| {
-            meta.labels
+/// What became of the pods since the success that is `noted`, of Jobs that one of the `owners`
+/// controls.
+fn runs_since(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+    owners: &[Option<&str>],
+    noted: Option<&LastBackup>,
+    now: DateTime<Utc>,
+) -> Runs {
+    let is_labelled = |meta: &ObjectMeta| {
+        meta.labels
+            .iter()
+            .flatten()
+            .any(|(k, v)| k == names::BACKUP && v == name)
+    };
+    let jobs = observer.caches.jobs.select(namespace, |job| {
+        is_labelled(job.meta())
+            && owners
                 .iter()
                 .flatten()
-                .any(|(k, v)| k == names::BACKUP && v == name)
-        };
-        let jobs = self.caches.jobs.select(namespace, |job| {
-            is_labelled(job.meta())
-                && owners
-                    .iter()
-                    .flatten()
-                    .any(|owner| is_controlled(job.meta(), owner))
-        });
-        let jobs: BTreeSet<&str> = jobs
-            .iter()
-            .filter_map(|job| job.meta().uid.as_deref())
-            .collect();
-        let mut runs = Runs::default();
-        let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
-        for pod in self.attempts(namespace, &jobs) {
-            match outcome(&pod) {
-                Attempt::Succeeded(end) => {
-                    if let Some(success) = success(end)
-                        .checked(now)
-                        .filter(|last| is_new(last.success.at))
-                    {
-                        (runs.success, runs.failed) = (Some(success), None);
-                    }
+                .any(|owner| is_controlled(job.meta(), owner))
+    });
+    let jobs: BTreeSet<&str> = jobs
+        .iter()
+        .filter_map(|job| job.meta().uid.as_deref())
+        .collect();
+    let mut runs = Runs::default();
+    let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
+    for pod in pods_of_jobs(observer, namespace, &jobs) {
+        match outcome(&pod) {
+            Attempt::Succeeded(end) => {
+                if let Some(success) = success(end)
+                    .checked(now)
+                    .filter(|last| is_new(last.success.at))
+                {
+                    (runs.success, runs.failed) = (Some(success), None);
                 }
-                Attempt::Failed(end) => {
-                    let ended = end.and_then(|end| end.finished_at.as_ref()).map(pod::time);
-                    if ended.is_none_or(is_new) {
-                        runs.failed = Some(pod);
-                    }
-                }
-                Attempt::Disrupted => {}
-                Attempt::Running => runs.running = Some(pod),
             }
+            Attempt::Failed(end) => {
+                let ended = end.and_then(|end| end.finished_at.as_ref()).map(pod::time);
+                if ended.is_none_or(is_new) {
+                    runs.failed = Some(pod);
+                }
+            }
+            Attempt::Disrupted => {}
+            Attempt::Running => runs.running = Some(pod),
         }
-        runs
     }
+    runs
 }
 
 /// What a pod that ended well has saved. Of one that does not say, the times are known.

@@ -7,8 +7,11 @@ use rivven_fsm::cluster::{Observation, Partitions};
 use rivven_fsm::topic::Cluster;
 use serde::{Deserialize, Serialize};
 
+use super::cluster::brokers::{broker_address, broker_pod};
+use super::credentials::running_credentials;
 use super::key::ClusterKey;
 use super::last_backup::LastBackup;
+use super::topic::resolve_cluster;
 use super::{Observer, pod};
 use crate::api::backup::LocalClusterRef;
 use crate::api::{RivvenBackup, RivvenCluster};
@@ -67,7 +70,9 @@ pub(crate) async fn observe(
         && seen.deletion.is_none()
         && let Some(target) = topic(observer, cluster).await
     {
-        let started_at = observer.pod(key, 0).as_deref().and_then(pod::started_at);
+        let started_at = broker_pod(observer, key, 0)
+            .as_deref()
+            .and_then(pod::started_at);
         let (topic, refusal) = target.find().await;
         canary.probe = Some(Probe {
             container: target.container_id,
@@ -99,13 +104,11 @@ pub(crate) async fn observe(
 /// user need not have the right to publish.
 pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Option<CanaryTopic> {
     let key = ClusterKey::of(cluster);
-    let credentials = observer.credentials_of(key, None).await;
-    let pod = observer
-        .pod(key, 0)
-        .filter(|_| credentials.logins.is_empty())?;
+    let credentials = running_credentials(observer, key, None).await;
+    let pod = broker_pod(observer, key, 0).filter(|_| credentials.logins.is_empty())?;
     Some(CanaryTopic {
         brokers: observer.brokers.clone(),
-        address: observer.address(key, 0, &credentials),
+        address: broker_address(observer, key, 0, &credentials),
         container_id: pod::incarnation(&pod)?.to_owned(),
         name: canary::topic(key.uid),
     })
@@ -142,7 +145,7 @@ pub(super) fn referred_despite(
             .as_ref()
             .is_ok_and(|cluster| has_reason(cluster, reasons))
     });
-    match observer.referred(namespace, &reference.into()) {
+    match resolve_cluster(observer, namespace, &reference.into()) {
         Cluster::NotReady { uid, .. } if is_needed => Cluster::Ready {
             uid,
             replicates: false,

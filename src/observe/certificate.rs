@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::Secret;
 use rivven_fsm::cluster::Prerequisite;
 use serde_json::Value;
 
-use super::Observer;
 use super::key::ClusterKey;
 use super::read_cache::Key;
+use super::{Observer, read_named};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Certificate, Tls, tls};
 use crate::{names, render};
@@ -77,89 +77,96 @@ pub(super) struct Verdict {
     pub(super) missing: Option<Prerequisite>,
 }
 
-impl Observer {
-    /// The certificate that these settings name. `None`: brokers serve none.
-    pub(super) async fn certificate(
-        &self,
-        cluster: ClusterKey<'_>,
-        tls: &TlsSpec,
-    ) -> Option<Result<Arc<Certificate>, Lack>> {
-        let secret = tls.secret(cluster.name)?;
-        let what = format!(
-            "certificate in {secret} and {:?}",
-            tls.client_ca_secret_name
-        );
-        let key = Key::shared(cluster.namespace, what);
-        if let Some(certificate) = self.read_cache.newer_than(&key, COUNTS) {
-            return Some(Ok(certificate));
-        }
-        let read = self
-            .read_certificate(
-                cluster.namespace,
-                &secret,
-                tls.client_ca_secret_name.as_deref(),
-            )
-            .await;
-        if let Ok(certificate) = &read {
-            // As PEM, parsed, and in the TLS configuration.
-            let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
-            self.read_cache.insert(key, Arc::clone(certificate), bytes);
-        }
-        Some(read)
+/// The certificate that these settings name. `None`: brokers serve none.
+pub(super) async fn cached_certificate(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    tls: &TlsSpec,
+) -> Option<Result<Arc<Certificate>, Lack>> {
+    let secret = tls.secret(cluster.name)?;
+    let what = format!(
+        "certificate in {secret} and {:?}",
+        tls.client_ca_secret_name
+    );
+    let key = Key::shared(cluster.namespace, what);
+    if let Some(certificate) = observer.read_cache.newer_than(&key, COUNTS) {
+        return Some(Ok(certificate));
     }
+    let read = read_certificate(
+        observer,
+        cluster.namespace,
+        &secret,
+        tls.client_ca_secret_name.as_deref(),
+    )
+    .await;
+    if let Ok(certificate) = &read {
+        // As PEM, parsed, and in the TLS configuration.
+        let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
+        observer
+            .read_cache
+            .insert(key, Arc::clone(certificate), bytes);
+    }
+    Some(read)
+}
 
-    async fn read_certificate(
-        &self,
-        namespace: &str,
-        secret: &str,
-        clients: Option<&str>,
-    ) -> Result<Arc<Certificate>, Lack> {
-        let own = self.secret(namespace, secret).await?;
-        let clients = match clients {
-            Some(name) => Some(self.secret(namespace, name).await?),
-            None => None,
-        };
-        let value = |secret: &Secret, key: &str| {
-            secret.data.as_ref()?.get(key).map(|value| value.0.clone())
-        };
-        let needed = |key: &str| {
-            value(&own, key).ok_or_else(|| Lack::Invalid(format!("Secret {secret} has no {key}")))
-        };
-        let clients = match &clients {
-            Some(clients) => Some(value(clients, "ca.crt").ok_or_else(|| {
-                Lack::Invalid("the Secret tls.clientCaSecretName has no ca.crt".to_owned())
-            })?),
-            None => None,
-        };
-        let authority = value(&own, "ca.crt");
-        Certificate::read(
-            &needed("tls.crt")?,
-            &needed("tls.key")?,
-            authority.as_deref(),
-            clients.as_deref(),
-        )
-        .map(Arc::new)
-        .map_err(|why| Lack::Invalid(format!("Secret {secret}: {why}")))
-    }
+async fn read_certificate(
+    observer: &Observer,
+    namespace: &str,
+    secret: &str,
+    clients: Option<&str>,
+) -> Result<Arc<Certificate>, Lack> {
+    let own = read_secret(observer, namespace, secret).await?;
+    let clients = match clients {
+        Some(name) => Some(read_secret(observer, namespace, name).await?),
+        None => None,
+    };
+    let value =
+        |secret: &Secret, key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.clone());
+    let needed = |key: &str| {
+        value(&own, key).ok_or_else(|| Lack::Invalid(format!("Secret {secret} has no {key}")))
+    };
+    let clients = match &clients {
+        Some(clients) => Some(value(clients, "ca.crt").ok_or_else(|| {
+            Lack::Invalid("the Secret tls.clientCaSecretName has no ca.crt".to_owned())
+        })?),
+        None => None,
+    };
+    let authority = value(&own, "ca.crt");
+    Certificate::read(
+        &needed("tls.crt")?,
+        &needed("tls.key")?,
+        authority.as_deref(),
+        clients.as_deref(),
+    )
+    .map(Arc::new)
+    .map_err(|why| Lack::Invalid(format!("Secret {secret}: {why}")))
+}
 
-    pub(super) async fn secret(&self, namespace: &str, name: &str) -> Result<Secret, Lack> {
-        if self.trusts {
-            return Err(Lack::Unknown(format!("Secret {name}")));
-        }
-        match self.read::<Secret>(namespace, name).await {
-            Ok(Some(secret)) => Ok(secret),
-            Ok(None) => Err(Lack::Missing(format!("Secret {name}"))),
-            Err(_) => Err(Lack::Unknown(format!("Secret {name}"))),
-        }
+pub(super) async fn read_secret(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Secret, Lack> {
+    if observer.trusts {
+        return Err(Lack::Unknown(format!("Secret {name}")));
     }
+    match read_named::<Secret>(observer, namespace, name).await {
+        Ok(Some(secret)) => Ok(secret),
+        Ok(None) => Err(Lack::Missing(format!("Secret {name}"))),
+        Err(_) => Err(Lack::Unknown(format!("Secret {name}"))),
+    }
+}
 
-    /// How brokers with these settings are connected to. `None`: in plain text.
-    pub(super) async fn tls_to(&self, cluster: ClusterKey<'_>, tls: &TlsSpec) -> Option<Tls> {
-        Some(match self.certificate(cluster, tls).await? {
-            Ok(certificate) => certificate.tls.clone(),
-            Err(lack) => Tls::unavailable(lack.words()),
-        })
-    }
+/// How brokers with these settings are connected to. `None`: in plain text.
+pub(super) async fn client_tls(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    tls: &TlsSpec,
+) -> Option<Tls> {
+    Some(match cached_certificate(observer, cluster, tls).await? {
+        Ok(certificate) => certificate.tls.clone(),
+        Err(lack) => Tls::unavailable(lack.words()),
+    })
 }
 
 /// Whether brokers may be restarted onto the certificate that a spec names, and what is rendered.

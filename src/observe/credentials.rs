@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::certificate::{COUNTS, Lack};
+use super::certificate::{COUNTS, Lack, client_tls, read_secret};
 use super::key::ClusterKey;
 use super::read_cache::Key;
 use super::{Observer, compare};
@@ -31,130 +31,132 @@ pub(super) struct Users {
     pub(super) login: Login,
 }
 
-impl Observer {
-    /// The users that a Secret holds. It is read again after a while, so that a change of it is
-    /// seen.
-    pub(super) async fn users(&self, namespace: &str, name: &str) -> Result<Arc<Users>, Lack> {
-        let key = Key::shared(namespace, format!("users in {name}"));
-        if let Some(users) = self.read_cache.newer_than(&key, COUNTS) {
-            return Ok(users);
-        }
-        let before = self.read_cache.get::<Arc<Users>>(&key);
-        let secret = self.secret(namespace, name).await?;
-        let value = |key| {
-            text(&secret, key).ok_or_else(|| Lack::Missing(format!("key {key} of Secret {name}")))
-        };
-        let (file, login) = (
-            value(names::USERS_KEY)?,
-            Login::new(value(names::USERNAME_KEY)?, value(names::PASSWORD_KEY)?),
-        );
-        // The same login stays the same object: it knows who refused it.
-        let known = before
-            .map(|users| users.login.clone())
-            .filter(|before| *before == login);
-        let users = Arc::new(Users {
-            hash: compare::hash(&json!(file)),
-            login: known.unwrap_or(login),
-        });
-        self.read_cache
-            .insert(key, Arc::clone(&users), users.login.bytes());
-        Ok(users)
+/// The users that a Secret holds. It is read again after a while, so that a change of it is
+/// seen.
+pub(super) async fn read_users(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Arc<Users>, Lack> {
+    let key = Key::shared(namespace, format!("users in {name}"));
+    if let Some(users) = observer.read_cache.newer_than(&key, COUNTS) {
+        return Ok(users);
     }
+    let before = observer.read_cache.get::<Arc<Users>>(&key);
+    let secret = read_secret(observer, namespace, name).await?;
+    let value = |key| {
+        text(&secret, key).ok_or_else(|| Lack::Missing(format!("key {key} of Secret {name}")))
+    };
+    let (file, login) = (
+        value(names::USERS_KEY)?,
+        Login::new(value(names::USERNAME_KEY)?, value(names::PASSWORD_KEY)?),
+    );
+    // The same login stays the same object: it knows who refused it.
+    let known = before
+        .map(|users| users.login.clone())
+        .filter(|before| *before == login);
+    let users = Arc::new(Users {
+        hash: compare::hash(&json!(file)),
+        login: known.unwrap_or(login),
+    });
+    observer
+        .read_cache
+        .insert(key, Arc::clone(&users), users.login.bytes());
+    Ok(users)
+}
 
-    /// How the brokers of a cluster are spoken to that runs as `spec` says. `kept`: the login that
-    /// they took before the Secret was changed, as they read their users when they start.
-    pub(super) async fn credentials(
-        &self,
-        cluster: ClusterKey<'_>,
-        spec: &RivvenClusterSpec,
-        kept: Option<&Login>,
-    ) -> Credentials {
-        let tls = self.tls_to(cluster, &spec.tls).await;
-        let Some(secret) = spec.users() else {
-            return Credentials {
-                tls,
-                logins: Vec::new(),
-            };
+/// How the brokers of a cluster are spoken to that runs as `spec` says. `kept`: the login that
+/// they took before the Secret was changed, as they read their users when they start.
+pub(super) async fn credentials_for(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    spec: &RivvenClusterSpec,
+    kept: Option<&Login>,
+) -> Credentials {
+    let tls = client_tls(observer, cluster, &spec.tls).await;
+    let Some(secret) = spec.users() else {
+        return Credentials {
+            tls,
+            logins: Vec::new(),
         };
-        let current = self
-            .users(cluster.namespace, secret)
-            .await
-            .ok()
-            .map(|users| users.login.clone());
-        let mut logins: Vec<Login> = current.into_iter().chain(kept.cloned()).collect();
-        logins.dedup();
-        Credentials { tls, logins }
-    }
+    };
+    let current = read_users(observer, cluster.namespace, secret)
+        .await
+        .ok()
+        .map(|users| users.login.clone());
+    let mut logins: Vec<Login> = current.into_iter().chain(kept.cloned()).collect();
+    logins.dedup();
+    Credentials { tls, logins }
+}
 
-    /// The same for a cluster that another object refers to.
-    pub(super) async fn credentials_of(
-        &self,
-        cluster: ClusterKey<'_>,
-        kept: Option<&Login>,
-    ) -> Credentials {
-        let spec = || {
-            let set = self
-                .caches
-                .stateful_sets
-                .get(cluster.namespace, &names::stateful_set(cluster.name))?;
-            let template = set
-                .spec
-                .as_ref()?
-                .template
-                .metadata
-                .as_ref()?
-                .annotations
-                .as_ref()?;
-            // Most brokers show no certificate and have no users, and there may be thousands of
-            // topics that ask.
-            let secured = [names::CERTIFICATE_HASH, names::USERS]
-                .iter()
-                .any(|key| template.contains_key(*key));
-            serde_json::from_str::<RivvenClusterSpec>(
-                set.annotations()
-                    .get(names::ACCEPTED_SPEC)
-                    .filter(|_| secured)?,
-            )
-            .ok()
-        };
-        match spec() {
-            Some(spec) => self.credentials(cluster, &spec, kept).await,
-            None => Credentials::default(),
-        }
-    }
-
-    /// The login that the operator's own Secret is to hold, as it must outlive a change of the
-    /// `users`. While a pod runs that was started with other users, the login stays that was `kept`
-    /// before: without it, a new operator could not see what the restart of such a broker takes
-    /// away.
-    pub(super) fn login_to_keep(
-        &self,
-        cluster: ClusterKey<'_>,
-        users: Option<&Result<Arc<Users>, Lack>>,
-        kept: Option<&Login>,
-    ) -> Option<Login> {
-        let users = match users {
-            Some(Ok(users)) => Some(users),
-            Some(Err(_)) => return kept.cloned(),
-            None => None,
-        };
-        let hash = users.map(|users| &users.hash);
-        let has_other_users = |pod: &Pod| {
-            pod.labels()
-                .get(names::CLUSTER)
-                .is_some_and(|of| of == cluster.name)
-                && pod.annotations().get(names::USERS) != hash
-        };
-        if self
+/// The same for a cluster that another object refers to.
+pub(super) async fn running_credentials(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    kept: Option<&Login>,
+) -> Credentials {
+    let spec = || {
+        let set = observer
             .caches
-            .pods
-            .select(cluster.namespace, has_other_users)
-            .is_empty()
-        {
-            users.map(|users| users.login.clone())
-        } else {
-            kept.cloned()
-        }
+            .stateful_sets
+            .get(cluster.namespace, &names::stateful_set(cluster.name))?;
+        let template = set
+            .spec
+            .as_ref()?
+            .template
+            .metadata
+            .as_ref()?
+            .annotations
+            .as_ref()?;
+        // Most brokers show no certificate and have no users, and there may be thousands of
+        // topics that ask.
+        let secured = [names::CERTIFICATE_HASH, names::USERS]
+            .iter()
+            .any(|key| template.contains_key(*key));
+        serde_json::from_str::<RivvenClusterSpec>(
+            set.annotations()
+                .get(names::ACCEPTED_SPEC)
+                .filter(|_| secured)?,
+        )
+        .ok()
+    };
+    match spec() {
+        Some(spec) => credentials_for(observer, cluster, &spec, kept).await,
+        None => Credentials::default(),
+    }
+}
+
+/// The login that the operator's own Secret is to hold, as it must outlive a change of the
+/// `users`. While a pod runs that was started with other users, the login stays that was `kept`
+/// before: without it, a new operator could not see what the restart of such a broker takes
+/// away.
+pub(super) fn login_to_keep(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    users: Option<&Result<Arc<Users>, Lack>>,
+    kept: Option<&Login>,
+) -> Option<Login> {
+    let users = match users {
+        Some(Ok(users)) => Some(users),
+        Some(Err(_)) => return kept.cloned(),
+        None => None,
+    };
+    let hash = users.map(|users| &users.hash);
+    let has_other_users = |pod: &Pod| {
+        pod.labels()
+            .get(names::CLUSTER)
+            .is_some_and(|of| of == cluster.name)
+            && pod.annotations().get(names::USERS) != hash
+    };
+    if observer
+        .caches
+        .pods
+        .select(cluster.namespace, has_other_users)
+        .is_empty()
+    {
+        users.map(|users| users.login.clone())
+    } else {
+        kept.cloned()
     }
 }
 

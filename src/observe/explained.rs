@@ -105,132 +105,132 @@ impl Missed {
     }
 }
 
-impl Observer {
-    /// Says of each broker that has no pod, or whose volume is not there, why.
-    pub(super) async fn explain_brokers(
-        &self,
-        cluster: ClusterKey<'_>,
-        set: Option<&fsm::StatefulSet>,
-        brokers: &mut [fsm::Broker],
-    ) {
-        let Some(set) = set.filter(|set| !set.deleting && !self.trusts) else {
-            return;
-        };
-        if brokers.iter().all(|broker| !is_missing(broker, set)) {
-            self.missed.forget(&set.uid);
-        }
-        for broker in brokers {
-            if is_missing(broker, set) {
-                broker.missing = self.why_no_pod(cluster, &set.uid, broker.ordinal).await;
-            }
-            if let Some(pod) = &mut broker.pod {
-                self.explain_start(cluster.namespace, pod).await;
-            }
-            let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
-                continue;
-            };
-            match &mut pod.unschedulable {
-                Some(unschedulable) if !claim.bound => {
-                    let explained = self.explain(cluster.namespace, &claim.uid).await;
-                    if let Some(why) = explained
-                        .and_then(|explained| explained.events.ok())
-                        .and_then(|events| why_no_volume(&events))
-                    {
-                        unschedulable.message =
-                            format!("{}; its volume: {why}", unschedulable.message);
-                    }
-                }
-                _ => self.missed.forget(&claim.uid),
-            }
-        }
+/// Says of each broker that has no pod, or whose volume is not there, why.
+pub(super) async fn explain_brokers(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    set: Option<&fsm::StatefulSet>,
+    brokers: &mut [fsm::Broker],
+) {
+    let Some(set) = set.filter(|set| !set.deleting && !observer.trusts) else {
+        return;
+    };
+    if brokers.iter().all(|broker| !is_missing(broker, set)) {
+        observer.missed.forget(&set.uid);
     }
-
-    /// Adds why the kubelet does not create the container, which the pod's status leaves out.
-    pub(super) async fn explain_start(&self, namespace: &str, pod: &mut fsm::Pod) {
-        if !is_creating(pod) {
-            return self.missed.forget(&pod.uid);
+    for broker in brokers {
+        if is_missing(broker, set) {
+            broker.missing = explain_missing_pod(observer, cluster, &set.uid, broker.ordinal).await;
         }
-        if self.missed.note(&pod.uid).0 < CREATING {
-            return;
+        if let Some(pod) = &mut broker.pod {
+            explain_start(observer, cluster.namespace, pod).await;
         }
-        let explained = self.explain(namespace, &pod.uid).await;
-        if let Some(message) =
-            explained.and_then(|explained| why_no_container(&explained.events.ok()?))
-        {
-            let reason = "ContainerCreating".to_owned();
-            pod.container = fsm::Container::Waiting { reason, message };
-        }
-    }
-
-    async fn why_no_pod(
-        &self,
-        cluster: ClusterKey<'_>,
-        set: &str,
-        ordinal: u32,
-    ) -> fsm::MissingPod {
-        let Some(Explained {
-            missing_for,
-            events,
-        }) = self.explain(cluster.namespace, set).await
-        else {
-            return fsm::MissingPod::Expected;
+        let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
+            continue;
         };
-        match events {
-            Ok(events) => match why_no_pod(&events, &names::pod(cluster.name, ordinal)) {
-                None => fsm::MissingPod::Expected,
-                Some(why) if is_lasting(&why, missing_for) => fsm::MissingPod::Refused { why },
-                Some(why) => fsm::MissingPod::Delayed { why },
-            },
-            Err(error) => {
-                let (namespace, set) = (cluster.namespace, names::stateful_set(cluster.name));
-                let look = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
-                fsm::MissingPod::Delayed {
-                    why: format!("{look}; the operator cannot read Events: {error}"),
+        match &mut pod.unschedulable {
+            Some(unschedulable) if !claim.bound => {
+                let explained = read_events(observer, cluster.namespace, &claim.uid).await;
+                if let Some(why) = explained
+                    .and_then(|explained| explained.events.ok())
+                    .and_then(|events| why_no_volume(&events))
+                {
+                    unschedulable.message = format!("{}; its volume: {why}", unschedulable.message);
                 }
             }
+            _ => observer.missed.forget(&claim.uid),
         }
     }
+}
 
-    /// Why the pod of a Job is not made, if the API server refuses it for good.
-    pub(super) async fn why_no_pod_of_job(&self, namespace: &str, uid: &str) -> Option<String> {
-        let explained = self.explain(namespace, uid).await?;
-        let events = explained.events.ok()?;
-        newest(&events, |event| {
-            event
-                .reason
-                .as_deref()
-                .is_some_and(|reason| reason.ends_with("Create"))
-        })
-        .and_then(refusal)
-        .filter(|why| is_lasting(why, explained.missing_for))
+/// Adds why the kubelet does not create the container, which the pod's status leaves out.
+pub(super) async fn explain_start(observer: &Observer, namespace: &str, pod: &mut fsm::Pod) {
+    if !is_creating(pod) {
+        return observer.missed.forget(&pod.uid);
     }
+    if observer.missed.note(&pod.uid).0 < CREATING {
+        return;
+    }
+    let explained = read_events(observer, namespace, &pod.uid).await;
+    if let Some(message) = explained.and_then(|explained| why_no_container(&explained.events.ok()?))
+    {
+        let reason = "ContainerCreating".to_owned();
+        pod.container = fsm::Container::Waiting { reason, message };
+    }
+}
 
-    /// The Events about the object with this uid, for which something is missing. `None`: not for
-    /// long enough to ask.
-    async fn explain(&self, namespace: &str, uid: &str) -> Option<Explained> {
-        let (missing_for, events) = self.missed.note(uid);
-        if missing_for < GRACE || self.trusts {
-            return None;
+async fn explain_missing_pod(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    set: &str,
+    ordinal: u32,
+) -> fsm::MissingPod {
+    let Some(Explained {
+        missing_for,
+        events,
+    }) = read_events(observer, cluster.namespace, set).await
+    else {
+        return fsm::MissingPod::Expected;
+    };
+    match events {
+        Ok(events) => match why_no_pod(&events, &names::pod(cluster.name, ordinal)) {
+            None => fsm::MissingPod::Expected,
+            Some(why) if is_lasting(&why, missing_for) => fsm::MissingPod::Refused { why },
+            Some(why) => fsm::MissingPod::Delayed { why },
+        },
+        Err(error) => {
+            let (namespace, set) = (cluster.namespace, names::stateful_set(cluster.name));
+            let look = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
+            fsm::MissingPod::Delayed {
+                why: format!("{look}; the operator cannot read Events: {error}"),
+            }
         }
-        if let Some(events) = events {
-            return Some(Explained {
-                missing_for,
-                events,
-            });
-        }
-        let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
-        let events = Api::<Event>::namespaced(self.client.clone(), namespace)
-            .list(&about)
-            .await;
-        let events: Events = events
-            .map(|events| events.items.into())
-            .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
-        self.missed.keep(uid, &events);
-        Some(Explained {
+    }
+}
+
+/// Why the pod of a Job is not made, if the API server refuses it for good.
+pub(super) async fn why_no_pod_of_job(
+    observer: &Observer,
+    namespace: &str,
+    uid: &str,
+) -> Option<String> {
+    let explained = read_events(observer, namespace, uid).await?;
+    let events = explained.events.ok()?;
+    newest(&events, |event| {
+        event
+            .reason
+            .as_deref()
+            .is_some_and(|reason| reason.ends_with("Create"))
+    })
+    .and_then(refusal)
+    .filter(|why| is_lasting(why, explained.missing_for))
+}
+
+/// The Events about the object with this uid, for which something is missing. `None`: not for
+/// long enough to ask.
+async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<Explained> {
+    let (missing_for, events) = observer.missed.note(uid);
+    if missing_for < GRACE || observer.trusts {
+        return None;
+    }
+    if let Some(events) = events {
+        return Some(Explained {
             missing_for,
             events,
-        })
+        });
     }
+    let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
+    let events = Api::<Event>::namespaced(observer.client.clone(), namespace)
+        .list(&about)
+        .await;
+    let events: Events = events
+        .map(|events| events.items.into())
+        .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
+    observer.missed.keep(uid, &events);
+    Some(Explained {
+        missing_for,
+        events,
+    })
 }
 
 const fn is_missing(broker: &fsm::Broker, set: &fsm::StatefulSet) -> bool {

@@ -10,62 +10,59 @@ use rivven_fsm::cluster::{External, Object, Presence};
 use serde_json::Value;
 
 use super::key::ClusterKey;
-use super::{ObserveError, Observer, live};
+use super::live::{self, cached_cluster_object};
+use super::{ObserveError, Observer};
 use crate::names;
 
-impl Observer {
-    /// The Service of a broker for clients from outside, if it is ours.
-    pub(super) fn external(
-        &self,
-        cluster: ClusterKey<'_>,
-        ordinal: u32,
-        pod: Option<&Pod>,
-    ) -> Option<External> {
-        let service = self.caches.services.get(
-            cluster.namespace,
-            &names::external_service(cluster.name, ordinal),
-        )?;
-        let controls =
-            |owner: &OwnerReference| owner.controller == Some(true) && owner.uid == cluster.uid;
-        let ours = service.owner_references().iter().any(controls);
-        ours.then(|| external(&service, pod))
-    }
+/// The Service of a broker for clients from outside, if it is ours.
+pub(super) fn external_access(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+    pod: Option<&Pod>,
+) -> Option<External> {
+    let service = observer.caches.services.get(
+        cluster.namespace,
+        &names::external_service(cluster.name, ordinal),
+    )?;
+    let controls =
+        |owner: &OwnerReference| owner.controller == Some(true) && owner.uid == cluster.uid;
+    let ours = service.owner_references().iter().any(controls);
+    ours.then(|| external(&service, pod))
+}
 
-    /// What is there, ours, and wanted no more. Only the watches are asked: what lost its label is
-    /// left to the garbage collector, for looking for every Service that might be there would make
-    /// an idle operator talk. A broker that leaves keeps its Service until it is gone: `stays`.
-    pub(super) fn unwanted(
-        &self,
-        cluster: ClusterKey<'_>,
-        wanted: &BTreeMap<Object, Value>,
-        stays: impl Fn(u32) -> bool,
-    ) -> Result<BTreeMap<Object, Value>, ObserveError> {
-        let ordinal =
-            |service: &Service| names::external_ordinal(cluster.name, &service.name_any());
-        let services = self
-            .caches
-            .services
-            .select(cluster.namespace, |service| ordinal(service).is_some());
-        let ordinals = services
-            .iter()
-            .filter_map(|service| ordinal(service))
-            .filter(|ordinal| !stays(*ordinal));
-        let mut unwanted = BTreeMap::new();
-        for object in ordinals
-            .map(Object::ExternalService)
-            .chain([Object::Ingress])
-        {
-            let found = if wanted.contains_key(&object) {
-                None
-            } else {
-                self.cached(cluster, object)?
-            };
-            let own =
-                found.filter(|found| live::ownership(found, cluster.uid) == Presence::Current);
-            unwanted.extend(own.map(|found| (object, found)));
-        }
-        Ok(unwanted)
+/// What is there, ours, and wanted no more. Only the watches are asked: what lost its label is
+/// left to the garbage collector, for looking for every Service that might be there would make
+/// an idle operator talk. A broker that leaves keeps its Service until it is gone: `stays`.
+pub(super) fn surplus_external_objects(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    wanted: &BTreeMap<Object, Value>,
+    stays: impl Fn(u32) -> bool,
+) -> Result<BTreeMap<Object, Value>, ObserveError> {
+    let ordinal = |service: &Service| names::external_ordinal(cluster.name, &service.name_any());
+    let services = observer
+        .caches
+        .services
+        .select(cluster.namespace, |service| ordinal(service).is_some());
+    let ordinals = services
+        .iter()
+        .filter_map(|service| ordinal(service))
+        .filter(|ordinal| !stays(*ordinal));
+    let mut unwanted = BTreeMap::new();
+    for object in ordinals
+        .map(Object::ExternalService)
+        .chain([Object::Ingress])
+    {
+        let found = if wanted.contains_key(&object) {
+            None
+        } else {
+            cached_cluster_object(observer, cluster, object)?
+        };
+        let own = found.filter(|found| live::ownership(found, cluster.uid) == Presence::Current);
+        unwanted.extend(own.map(|found| (object, found)));
     }
+    Ok(unwanted)
 }
 
 /// Where a broker is reached from outside, as its Service tells and, where the broker's node lets

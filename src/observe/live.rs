@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::key::ClusterKey;
 use super::read_cache::memory_of;
-use super::{ObserveError, Observer, compare, credentials, pod};
+use super::{ObserveError, Observer, compare, credentials, pod, read_named};
 use crate::broker::{Login, Token};
 use crate::names;
 
@@ -56,212 +56,215 @@ impl OwnSecret {
     }
 }
 
-impl Observer {
-    /// One object of a cluster: from the cache or, if it is not there, from the API server. The
-    /// watches show only objects with the operator's labels, and a foreign object of the same name
-    /// need not have them.
-    pub(super) async fn live(
-        &self,
-        cluster: ClusterKey<'_>,
-        object: Object,
-    ) -> Result<Option<Value>, ObserveError> {
-        if let Some(cached) = self.cached(cluster, object)? {
-            return Ok(Some(cached));
+/// One object of a cluster: from the cache or, if it is not there, from the API server. The
+/// watches show only objects with the operator's labels, and a foreign object of the same name
+/// need not have them.
+pub(super) async fn live_cluster_object(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    object: Object,
+) -> Result<Option<Value>, ObserveError> {
+    if let Some(cached) = cached_cluster_object(observer, cluster, object)? {
+        return Ok(Some(cached));
+    }
+    let (version, name) = identity(cluster.name, object);
+    let (group, version) = version.split_once('/').unwrap_or(("", version));
+    let kind = kube::core::GroupVersionKind::gvk(group, version, object.kind());
+    let resource = kube::core::ApiResource::from_gvk(&kind);
+    let api = Api::<DynamicObject>::namespaced_with(
+        observer.client.clone(),
+        cluster.namespace,
+        &resource,
+    );
+    match api.get(&name).await {
+        Ok(found) => value(&found).map(Some),
+        // Of an object that is not there the API server tells which; of a kind that is not
+        // there it cannot.
+        Err(kube::Error::Api(status))
+            if status.code == 404 && status.details.as_ref().is_none_or(|d| d.name.is_empty()) =>
+        {
+            Err(ObserveError::NoSuchKind {
+                group: group.to_owned(),
+                kind: object.kind(),
+            })
         }
-        let (version, name) = identity(cluster.name, object);
-        let (group, version) = version.split_once('/').unwrap_or(("", version));
-        let kind = kube::core::GroupVersionKind::gvk(group, version, object.kind());
-        let resource = kube::core::ApiResource::from_gvk(&kind);
-        let api = Api::<DynamicObject>::namespaced_with(
-            self.client.clone(),
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        Err(error) => Err(ObserveError::reading(
+            object.kind(),
             cluster.namespace,
-            &resource,
-        );
-        match api.get(&name).await {
-            Ok(found) => value(&found).map(Some),
-            // Of an object that is not there the API server tells which; of a kind that is not
-            // there it cannot.
-            Err(kube::Error::Api(status))
-                if status.code == 404
-                    && status.details.as_ref().is_none_or(|d| d.name.is_empty()) =>
-            {
-                Err(ObserveError::NoSuchKind {
-                    group: group.to_owned(),
-                    kind: object.kind(),
-                })
-            }
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(ObserveError::reading(
-                object.kind(),
-                cluster.namespace,
-                &name,
-            )(error)),
-        }
+            &name,
+        )(error)),
     }
+}
 
-    /// The same from the cache only.
-    pub(super) fn cached(
-        &self,
-        cluster: ClusterKey<'_>,
-        object: Object,
-    ) -> Result<Option<Value>, ObserveError> {
-        let (caches, namespace, (_, name)) = (
-            &self.caches,
-            cluster.namespace,
-            identity(cluster.name, object),
-        );
-        match object {
-            Object::AuthSecret | Object::Certificate | Object::ServiceMonitor => return Ok(None),
-            Object::ConfigMap => caches
-                .config_maps
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::HeadlessService | Object::ClientService | Object::ExternalService(_) => caches
-                .services
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::PodDisruptionBudget => caches
-                .budgets
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::NetworkPolicy => caches
-                .policies
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::RestoreJob | Object::ImageCheckJob => caches
-                .jobs
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::StatefulSet => caches
-                .stateful_sets
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::Ingress => caches
-                .ingresses
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-        }
-        .transpose()
+/// The same from the cache only.
+pub(super) fn cached_cluster_object(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    object: Object,
+) -> Result<Option<Value>, ObserveError> {
+    let (caches, namespace, (_, name)) = (
+        &observer.caches,
+        cluster.namespace,
+        identity(cluster.name, object),
+    );
+    match object {
+        Object::AuthSecret | Object::Certificate | Object::ServiceMonitor => return Ok(None),
+        Object::ConfigMap => caches
+            .config_maps
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::HeadlessService | Object::ClientService | Object::ExternalService(_) => caches
+            .services
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::PodDisruptionBudget => caches
+            .budgets
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::NetworkPolicy => caches
+            .policies
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::RestoreJob | Object::ImageCheckJob => caches
+            .jobs
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::StatefulSet => caches
+            .stateful_sets
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::Ingress => caches
+            .ingresses
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
     }
+    .transpose()
+}
 
-    /// As [`presence()`], but what the API server alters each time it is written is as good as
-    /// wanted.
-    pub(super) fn presence(&self, desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
-        match presence(desired, live, uid) {
-            Presence::Drifted
-                if live.is_some_and(|live| self.refusals.is_altered(desired, live)) =>
-            {
-                Presence::Current
-            }
-            other => other,
+/// As [`presence()`], but what the API server alters each time it is written is as good as
+/// wanted.
+pub(super) fn compare_object(
+    observer: &Observer,
+    desired: &Value,
+    live: Option<&Value>,
+    uid: &str,
+) -> Presence {
+    match presence(desired, live, uid) {
+        Presence::Drifted
+            if live.is_some_and(|live| observer.refusals.is_altered(desired, live)) =>
+        {
+            Presence::Current
         }
+        other => other,
     }
+}
 
-    /// The operator's own Secret of a cluster.
-    pub(super) async fn auth_secret(&self, cluster: ClusterKey<'_>) -> OwnSecret {
-        if self.trusts {
-            return self.supposed_secret(cluster);
+/// The operator's own Secret of a cluster.
+pub(super) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
+    if observer.trusts {
+        return assumed_auth_secret(observer, cluster);
+    }
+    let key = cluster.cache_key(names::auth_secret(cluster.name));
+    if let Some(keys) = observer.read_cache.get::<Keys>(&key) {
+        return OwnSecret {
+            presence: Presence::Current,
+            keys: Some(keys),
+        };
+    }
+    let secret = match live_cluster_object(observer, cluster, Object::AuthSecret).await {
+        Ok(Some(secret)) => secret,
+        Ok(None) => {
+            let keys = observer.last_keys.lock().get(cluster.uid).cloned();
+            let presence = Presence::Missing;
+            return OwnSecret { presence, keys };
         }
-        let key = cluster.cache_key(names::auth_secret(cluster.name));
-        if let Some(keys) = self.read_cache.get::<Keys>(&key) {
-            return OwnSecret {
+        Err(error) => return OwnSecret::without_keys(Presence::Unknown { why: error.cause() }),
+    };
+    match (ownership(&secret, cluster.uid), keys(secret)) {
+        (Presence::Current, None) => {
+            let why = format!(
+                "it has no usable key {}; delete it to have it made anew",
+                names::TOKEN_KEY
+            );
+            OwnSecret::without_keys(Presence::Unknown { why })
+        }
+        (Presence::Current, Some(keys)) => {
+            remember_keys(observer, cluster, &keys);
+            observer
+                .read_cache
+                .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
+            OwnSecret {
                 presence: Presence::Current,
                 keys: Some(keys),
-            };
-        }
-        let secret = match self.live(cluster, Object::AuthSecret).await {
-            Ok(Some(secret)) => secret,
-            Ok(None) => {
-                let keys = self.last_keys.lock().get(cluster.uid).cloned();
-                let presence = Presence::Missing;
-                return OwnSecret { presence, keys };
             }
-            Err(error) => return OwnSecret::without_keys(Presence::Unknown { why: error.cause() }),
-        };
-        match (ownership(&secret, cluster.uid), keys(secret)) {
-            (Presence::Current, None) => {
-                let why = format!(
-                    "it has no usable key {}; delete it to have it made anew",
-                    names::TOKEN_KEY
-                );
-                OwnSecret::without_keys(Presence::Unknown { why })
-            }
-            (Presence::Current, Some(keys)) => {
-                self.keep(cluster, &keys);
-                self.read_cache
-                    .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
-                OwnSecret {
-                    presence: Presence::Current,
-                    keys: Some(keys),
-                }
-            }
-            (other, _) => OwnSecret::without_keys(other),
         }
+        (other, _) => OwnSecret::without_keys(other),
     }
+}
 
-    /// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
-    /// and no broker is asked with its token.
-    fn supposed_secret(&self, cluster: ClusterKey<'_>) -> OwnSecret {
-        let map = self.cached(cluster, Object::ConfigMap).ok().flatten();
-        if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
-            return OwnSecret::without_keys(Presence::Missing);
-        }
-        let keys = Token::new("unread").map(|token| Keys {
-            token,
-            login: None,
-            live: Arc::default(),
-        });
-        OwnSecret {
-            presence: Presence::Current,
-            keys,
-        }
+/// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
+/// and no broker is asked with its token.
+fn assumed_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
+    let map = cached_cluster_object(observer, cluster, Object::ConfigMap)
+        .ok()
+        .flatten();
+    if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
+        return OwnSecret::without_keys(Presence::Missing);
     }
+    let keys = Token::new("unread").map(|token| Keys {
+        token,
+        login: None,
+        live: Arc::default(),
+    });
+    OwnSecret {
+        presence: Presence::Current,
+        keys,
+    }
+}
 
-    /// Keeps what the Secret of a cluster holds, for when somebody deletes it. That of clusters
-    /// which are gone is forgotten.
-    fn keep(&self, cluster: ClusterKey<'_>, keys: &Keys) {
-        let clusters = self.caches.clusters.select_all(|_| true);
-        let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
-        let uids: HashSet<&str> = uids.collect();
-        let mut last = self.last_keys.lock();
-        last.retain(|uid, _| uids.contains(uid.as_str()));
-        if keys.bytes() <= LARGEST_KEYS {
-            let live = Arc::default();
-            last.insert(
-                cluster.uid.to_owned(),
-                Keys {
-                    live,
-                    ..keys.clone()
-                },
-            );
-        }
+/// Keeps what the Secret of a cluster holds, for when somebody deletes it. That of clusters
+/// which are gone is forgotten.
+fn remember_keys(observer: &Observer, cluster: ClusterKey<'_>, keys: &Keys) {
+    let clusters = observer.caches.clusters.select_all(|_| true);
+    let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
+    let uids: HashSet<&str> = uids.collect();
+    let mut last = observer.last_keys.lock();
+    last.retain(|uid, _| uids.contains(uid.as_str()));
+    if keys.bytes() <= LARGEST_KEYS {
+        let live = Arc::default();
+        last.insert(
+            cluster.uid.to_owned(),
+            Keys {
+                live,
+                ..keys.clone()
+            },
+        );
     }
+}
 
-    /// A volume claim that the watches do not show, as it lacks the operator's labels.
-    pub(super) async fn unwatched_claim(
-        &self,
-        cluster: ClusterKey<'_>,
-        ordinal: u32,
-    ) -> Result<Option<Claim>, ObserveError> {
-        let name = names::claim(cluster.name, ordinal);
-        let found = self
-            .read::<PersistentVolumeClaim>(cluster.namespace, &name)
-            .await?;
-        Ok(found.map(|claim| pod::claim(&claim, cluster.uid)))
-    }
+/// A volume claim that the watches do not show, as it lacks the operator's labels.
+pub(super) async fn unwatched_claim(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+) -> Result<Option<Claim>, ObserveError> {
+    let name = names::claim(cluster.name, ordinal);
+    let found = read_named::<PersistentVolumeClaim>(observer, cluster.namespace, &name).await?;
+    Ok(found.map(|claim| pod::claim(&claim, cluster.uid)))
+}
 
-    /// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
-    /// namespace share are read again.
-    pub fn forget_secrets(&self, namespace: &str, uid: &str) {
-        self.forget_owner(uid);
-        self.last_keys.lock().remove(uid);
-        self.read_cache.remove_shared(namespace);
-    }
+/// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
+/// namespace share are read again.
+pub(crate) fn forget_secrets(observer: &Observer, namespace: &str, uid: &str) {
+    forget_owner(observer, uid);
+    observer.last_keys.lock().remove(uid);
+    observer.read_cache.remove_shared(namespace);
+}
 
-    /// Forgets what was read for this object alone.
-    pub(crate) fn forget_owner(&self, uid: &str) {
-        self.read_cache.remove_owned(uid);
-    }
+/// Forgets what was read for this object alone.
+pub(crate) fn forget_owner(observer: &Observer, uid: &str) {
+    observer.read_cache.remove_owned(uid);
 }
 
 fn keys(live: Value) -> Option<Keys> {
@@ -390,11 +393,15 @@ mod tests {
             name: "x",
             uid: "u",
         };
-        assert!(observer.users("ns", "logins").await.is_ok());
-        assert!(observer.auth_secret(cluster).await.keys.is_some());
+        assert!(
+            credentials::read_users(&observer, "ns", "logins")
+                .await
+                .is_ok()
+        );
+        assert!(read_auth_secret(&observer, cluster).await.keys.is_some());
         let held = || observer.read_cache.len();
         assert_eq!(held(), 2);
-        observer.forget_secrets("ns", "u");
+        forget_secrets(&observer, "ns", "u");
         assert_eq!(held(), 0);
         assert!(observer.last_keys.lock().is_empty());
     }

@@ -42,43 +42,39 @@ impl RecordedStatus {
     }
 }
 
-impl Observer {
-    /// Reads the status of an object that the cache holds as malformed: the API server is asked,
-    /// since the cache keeps its metadata only.
-    pub async fn recorded_status<K>(
-        &self,
-        meta: &ObjectMeta,
-    ) -> Result<RecordedStatus, ObserveError>
-    where
-        K: Resource<DynamicType = ()>,
-    {
-        let namespace = meta.namespace.as_deref().unwrap_or_default();
-        let name = meta.name.as_deref().unwrap_or_default();
-        let request =
-            Request::new(K::url_path(&(), Some(namespace))).get(name, &GetParams::default());
-        let answer = match request.map_err(kube::Error::BuildRequest) {
-            Ok(request) => self.client.request(request).await,
-            Err(error) => Err(error),
-        };
-        let object: Shallow =
-            answer.map_err(ObserveError::reading(&K::kind(&()), namespace, name))?;
-        let raw = object
-            .0
-            .get("status")
-            .cloned()
-            .filter(Value::is_object)
-            .unwrap_or_else(|| json!({}));
-        let phase = raw["phase"]
-            .as_str()
-            .and_then(|text| Phase::ALL.into_iter().find(|phase| phase.as_str() == text));
-        let conditions = serde_json::from_value(raw["conditions"].clone()).unwrap_or_default();
-        Ok(RecordedStatus {
-            metadata: object.metadata(),
-            raw,
-            phase,
-            conditions,
-        })
-    }
+/// Reads the status of an object that the cache holds as malformed: the API server is asked,
+/// since the cache keeps its metadata only.
+pub(crate) async fn recorded_status<K>(
+    observer: &Observer,
+    meta: &ObjectMeta,
+) -> Result<RecordedStatus, ObserveError>
+where
+    K: Resource<DynamicType = ()>,
+{
+    let namespace = meta.namespace.as_deref().unwrap_or_default();
+    let name = meta.name.as_deref().unwrap_or_default();
+    let request = Request::new(K::url_path(&(), Some(namespace))).get(name, &GetParams::default());
+    let answer = match request.map_err(kube::Error::BuildRequest) {
+        Ok(request) => observer.client.request(request).await,
+        Err(error) => Err(error),
+    };
+    let object: Shallow = answer.map_err(ObserveError::reading(&K::kind(&()), namespace, name))?;
+    let raw = object
+        .0
+        .get("status")
+        .cloned()
+        .filter(Value::is_object)
+        .unwrap_or_else(|| json!({}));
+    let phase = raw["phase"]
+        .as_str()
+        .and_then(|text| Phase::ALL.into_iter().find(|phase| phase.as_str() == text));
+    let conditions = serde_json::from_value(raw["conditions"].clone()).unwrap_or_default();
+    Ok(RecordedStatus {
+        metadata: object.metadata(),
+        raw,
+        phase,
+        conditions,
+    })
 }
 
 #[cfg(test)]

@@ -2,39 +2,39 @@
 //! from. Reads only.
 
 pub mod acls;
-mod attempts;
-mod backup;
+pub(crate) mod attempts;
+pub(crate) mod backup;
 pub mod caches;
 pub(crate) mod canary;
-mod certificate;
-mod cluster;
+pub(crate) mod certificate;
+pub(crate) mod cluster;
 pub mod compare;
-mod connect;
-mod credentials;
-mod error;
-mod explained;
-mod external;
-mod history;
-mod key;
+pub(crate) mod connect;
+pub(crate) mod credentials;
+pub(crate) mod error;
+pub(crate) mod explained;
+pub(crate) mod external;
+pub(crate) mod history;
+pub(crate) mod key;
 pub mod kubelets;
-mod last_backup;
-mod live;
-mod malformed;
+pub(crate) mod last_backup;
+pub(crate) mod live;
+pub(crate) mod malformed;
 pub mod memory;
-mod monitor;
+pub(crate) mod monitor;
 pub mod moves;
 pub mod ours;
 pub mod packed;
 pub(crate) mod permits;
 pub mod pod;
-mod read_cache;
-mod redact;
-mod refusals;
-mod restore;
+pub(crate) mod read_cache;
+pub(crate) mod redact;
+pub(crate) mod refusals;
+pub(crate) mod restore;
 pub mod retention;
-mod topic;
-mod unseen;
-mod upgrade;
+pub(crate) mod topic;
+pub(crate) mod unseen;
+pub(crate) mod upgrade;
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -45,23 +45,21 @@ use kube::{Api, Client, Resource};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use self::permits::Permits;
+use crate::api::Allowed;
+use crate::broker::Brokers;
 pub use backup::BackupView;
 pub use caches::{Cache, Caches};
-pub use cluster::ClusterView;
+pub use cluster::{ClusterView, observe_cluster};
 pub use connect::{ConnectView, Reading, WorkerSecret};
 pub use error::ObserveError;
 pub use history::Halt;
 pub use kubelets::Kubelets;
 pub(crate) use last_backup::{LastBackup, confirmed_losses};
 pub use malformed::RecordedStatus;
+pub use refusals::Refusals;
 pub use restore::RestoreView;
 pub use topic::{TopicView, serves};
-
-use crate::api::Allowed;
-use crate::broker::Brokers;
-use permits::Permits;
-
-pub use refusals::Refusals;
 
 /// Reads Kubernetes and the brokers. Clones share what they remember.
 #[derive(Clone)]
@@ -86,6 +84,24 @@ pub struct Observer {
     allowed: Arc<Allowed>,
     home: Option<Arc<str>>,
     backup_image: Option<Arc<str>>,
+}
+
+/// One object by name, from the API server. `None`: there is none.
+async fn read_named<K>(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<K>, ObserveError>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned,
+{
+    let api = Api::<K>::namespaced(observer.client.clone(), namespace);
+    api.get_opt(name)
+        .await
+        .map_err(ObserveError::reading(&K::kind(&()), namespace, name))
 }
 
 impl Observer {
@@ -155,20 +171,6 @@ impl Observer {
     #[must_use]
     pub fn asking(self, kubelets: Option<Kubelets>) -> Self {
         Self { kubelets, ..self }
-    }
-
-    /// One object by name, from the API server. `None`: there is none.
-    async fn read<K>(&self, namespace: &str, name: &str) -> Result<Option<K>, ObserveError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + Debug
-            + DeserializeOwned,
-    {
-        let api = Api::<K>::namespaced(self.client.clone(), namespace);
-        api.get_opt(name)
-            .await
-            .map_err(ObserveError::reading(&K::kind(&()), namespace, name))
     }
 
     /// The caches.

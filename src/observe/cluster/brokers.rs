@@ -11,9 +11,10 @@ use rivven_fsm::cluster as fsm;
 use super::stored::Stored;
 use crate::broker::{BrokerAddress, Freshness, Inquiry, Member, Token};
 use crate::names;
-use crate::observe::credentials::Credentials;
+use crate::observe::credentials::{Credentials, credentials_for};
+use crate::observe::external::external_access;
 use crate::observe::key::ClusterKey;
-use crate::observe::live::OwnSecret;
+use crate::observe::live::{OwnSecret, read_auth_secret};
 use crate::observe::{Observer, pod};
 
 /// What the brokers of a cluster say, and how they are reached.
@@ -38,289 +39,307 @@ struct Question<'a> {
     revision: Option<&'a str>,
 }
 
-impl Observer {
-    pub(super) async fn reported(&self, stored: &Stored<'_>) -> Reported {
-        let (cluster, running) = (stored.key, stored.running());
-        let mut brokers = self.brokers_of(cluster, running.spec.replicas);
-        let serves = stored.deletion().is_none() && stored.history.accepted.is_some();
-        let secret = if serves {
-            Some(self.auth_secret(cluster).await)
-        } else {
-            None
-        };
-        let keys = secret.as_ref().and_then(|secret| secret.keys.as_ref());
-        let login = keys.and_then(|keys| keys.login.as_ref());
-        let credentials = if serves {
-            self.credentials(cluster, &running.spec, login).await
-        } else {
-            Credentials::default()
-        };
-        let clusters = running.capabilities().clustering;
-        let question = Question {
-            cluster,
-            credentials: &credentials,
-            freshness: stored.freshness(),
-            token: keys.map(|keys| &keys.token).filter(|_| clusters),
-            revision: stored
-                .stateful_set
-                .as_ref()
-                .and_then(|set| set.update_revision.as_deref()),
-        };
-        // Without the token, members of a cluster would seem to belong to none.
-        if !clusters || question.token.is_some() {
-            self.ask_all(&question, running.spec.replicas, &mut brokers)
-                .await;
-        }
-        let replicates = running.as_reported(&brokers).partition_metadata;
-        let partitions = if replicates {
-            self.partitions_of(&question, &brokers).await
-        } else {
-            fsm::Partitions::Unreplicated
-        };
-        Reported {
-            brokers,
-            partitions,
-            credentials,
-            secret,
-        }
+pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> Reported {
+    let (cluster, running) = (stored.key, stored.running());
+    let mut brokers = list_brokers(observer, cluster, running.spec.replicas);
+    let serves = stored.deletion().is_none() && stored.history.accepted.is_some();
+    let secret = if serves {
+        Some(read_auth_secret(observer, cluster).await)
+    } else {
+        None
+    };
+    let keys = secret.as_ref().and_then(|secret| secret.keys.as_ref());
+    let login = keys.and_then(|keys| keys.login.as_ref());
+    let credentials = if serves {
+        credentials_for(observer, cluster, &running.spec, login).await
+    } else {
+        Credentials::default()
+    };
+    let clusters = running.capabilities().clustering;
+    let question = Question {
+        cluster,
+        credentials: &credentials,
+        freshness: stored.freshness(),
+        token: keys.map(|keys| &keys.token).filter(|_| clusters),
+        revision: stored
+            .stateful_set
+            .as_ref()
+            .and_then(|set| set.update_revision.as_deref()),
+    };
+    // Without the token, members of a cluster would seem to belong to none.
+    if !clusters || question.token.is_some() {
+        query_health(observer, &question, running.spec.replicas, &mut brokers).await;
     }
+    let replicates = running.as_reported(&brokers).partition_metadata;
+    let partitions = if replicates {
+        query_partitions(observer, &question, &brokers).await
+    } else {
+        fsm::Partitions::Unreplicated
+    };
+    Reported {
+        brokers,
+        partitions,
+        credentials,
+        secret,
+    }
+}
 
-    /// Every broker that should exist, or of which a pod or a claim does.
-    fn brokers_of(&self, cluster: ClusterKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
-        let belongs = |labels: &BTreeMap<String, String>| {
-            labels
-                .get(names::CLUSTER)
-                .is_some_and(|of| of == cluster.name)
+/// Every broker that should exist, or of which a pod or a claim does.
+fn list_brokers(observer: &Observer, cluster: ClusterKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
+    let belongs = |labels: &BTreeMap<String, String>| {
+        labels
+            .get(names::CLUSTER)
+            .is_some_and(|of| of == cluster.name)
+    };
+    let pods = observer
+        .caches
+        .pods
+        .select(cluster.namespace, |pod| belongs(pod.labels()));
+    let claims = observer
+        .caches
+        .claims
+        .select(cluster.namespace, |claim| belongs(claim.labels()));
+    let mut ordinals: BTreeSet<u32> = (0..replicas).collect();
+    ordinals.extend(
+        pods.iter()
+            .filter_map(|pod| names::ordinal(cluster.name, &pod.name_any())),
+    );
+    ordinals.extend(claims.iter().filter_map(|claim| {
+        let name = claim.name_any();
+        names::ordinal(cluster.name, name.strip_prefix("data-")?)
+    }));
+    ordinals
+        .into_iter()
+        .map(|ordinal| cached_broker(observer, cluster, ordinal))
+        .collect()
+}
+
+fn cached_broker(observer: &Observer, cluster: ClusterKey<'_>, ordinal: u32) -> fsm::Broker {
+    let pod = broker_pod(observer, cluster, ordinal);
+    let claim = observer
+        .caches
+        .claims
+        .get(cluster.namespace, &names::claim(cluster.name, ordinal));
+    fsm::Broker {
+        ordinal,
+        pod: pod.as_deref().map(pod::facts),
+        missing: fsm::MissingPod::Expected,
+        answer: fsm::Answer::NotAsked,
+        claim: claim.map(|claim| pod::claim(&claim, cluster.uid)),
+        external: external_access(observer, cluster, ordinal, pod.as_deref()),
+    }
+}
+
+pub(in crate::observe) fn broker_pod(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+) -> Option<Arc<Pod>> {
+    observer
+        .caches
+        .pods
+        .get(cluster.namespace, &names::pod(cluster.name, ordinal))
+}
+
+async fn query_health(
+    observer: &Observer,
+    question: &Question<'_>,
+    replicas: u32,
+    brokers: &mut [fsm::Broker],
+) {
+    let is_settled = |ordinal| {
+        brokers
+            .iter()
+            .any(|broker| broker.ordinal == ordinal && question.is_settled(broker))
+    };
+    let all_settled = (0..replicas).all(is_settled);
+    let freshness = if all_settled {
+        question.freshness.min(Freshness::Recent)
+    } else {
+        Freshness::Recent
+    };
+    query_each(observer, question, freshness, brokers).await;
+    // Answers of different times may contradict each other although every pod is well. Then all
+    // brokers are asked anew.
+    if freshness == Freshness::Settled && question.token.is_some() && !agree(brokers) {
+        query_each(observer, question, Freshness::Recent, brokers).await;
+    }
+}
+
+/// Asks every broker that can answer. One that is to become a member is asked before its pod is
+/// ready, as the pod is not ready before the broker is a member.
+async fn query_each(
+    observer: &Observer,
+    question: &Question<'_>,
+    freshness: Freshness,
+    brokers: &mut [fsm::Broker],
+) {
+    let ClusterKey {
+        namespace, name, ..
+    } = question.cluster;
+    let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.domain);
+    let token = question.token;
+    let can_answer = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
+    let answers = brokers.iter().map(|broker| async move {
+        let found = broker_pod(observer, question.cluster, broker.ordinal);
+        let incarnation = found.as_deref().and_then(pod::incarnation);
+        let (Some(pod), Some(incarnation)) = (
+            broker.pod.as_ref().filter(|pod| can_answer(pod)),
+            incarnation,
+        ) else {
+            return fsm::Answer::NotAsked;
         };
-        let pods = self
-            .caches
-            .pods
-            .select(cluster.namespace, |pod| belongs(pod.labels()));
-        let claims = self
-            .caches
-            .claims
-            .select(cluster.namespace, |claim| belongs(claim.labels()));
-        let mut ordinals: BTreeSet<u32> = (0..replicas).collect();
-        ordinals.extend(
-            pods.iter()
-                .filter_map(|pod| names::ordinal(cluster.name, &pod.name_any())),
+        let address = broker_address(
+            observer,
+            question.cluster,
+            broker.ordinal,
+            question.credentials,
         );
-        ordinals.extend(claims.iter().filter_map(|claim| {
-            let name = claim.name_any();
-            names::ordinal(cluster.name, name.strip_prefix("data-")?)
-        }));
-        ordinals
-            .into_iter()
-            .map(|ordinal| self.broker_by_caches(cluster, ordinal))
-            .collect()
+        let inquiry = Inquiry {
+            freshness,
+            token,
+            member,
+            starts: !pod.is_up(),
+        };
+        match observer.brokers.ask(&address, incarnation, &inquiry).await {
+            fsm::Answer::TokenRefused { .. } => fsm::Answer::TokenRefused {
+                remedy: token_remedy(question.cluster),
+            },
+            answer => answer,
+        }
+    });
+    let answers = join_all(answers).await;
+    for (broker, answer) in brokers.iter_mut().zip(answers) {
+        broker.answer = answer;
     }
+}
 
-    fn broker_by_caches(&self, cluster: ClusterKey<'_>, ordinal: u32) -> fsm::Broker {
-        let pod = self.pod(cluster, ordinal);
-        let claim = self
-            .caches
-            .claims
-            .get(cluster.namespace, &names::claim(cluster.name, ordinal));
-        fsm::Broker {
+/// What the brokers' metadata says of the partitions: the controller's leader is asked, or else
+/// any broker that answers.
+async fn query_partitions(
+    observer: &Observer,
+    question: &Question<'_>,
+    brokers: &[fsm::Broker],
+) -> fsm::Partitions {
+    let cluster = question.cluster;
+    let refusals = login_refusals(observer, question, brokers).await;
+    // Brokers of the newest revision read the newest users. If one of them refuses the
+    // operator's login, so would each that restarts from now on. Brokers with earlier users may
+    // refuse it, and another broker is asked.
+    let is_newest = |pod: &fsm::Pod| Some(pod.revision.as_str()) == question.revision;
+    let mut newest = brokers
+        .iter()
+        .filter(|broker| broker.pod.as_ref().is_some_and(is_newest));
+    if let Some((ordinal, why)) = newest.find_map(|broker| refusals.get_key_value(&broker.ordinal))
+    {
+        return fsm::Partitions::AccessDenied {
+            why: format!("{why} (broker {ordinal})"),
+        };
+    }
+    let preference = |broker: &&fsm::Broker| {
+        let leads = matches!(broker.answer, fsm::Answer::Reported { leader: true, .. });
+        (!refusals.contains_key(&broker.ordinal), leads)
+    };
+    let asked = brokers
+        .iter()
+        .filter(|broker| is_healthy(broker))
+        .max_by_key(preference);
+    let pod = asked.and_then(|broker| broker_pod(observer, cluster, broker.ordinal));
+    let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::incarnation))
+    else {
+        return fsm::Partitions::Unknown {
+            why: "no broker answers".to_owned(),
+        };
+    };
+    let mut running = brokers.iter().filter(|broker| broker.pod.is_some());
+    let all_settled = running.all(|broker| is_healthy(broker) && question.is_settled(broker));
+    let freshness = if all_settled {
+        question.freshness
+    } else {
+        question.freshness.max(Freshness::Recent)
+    };
+    let address = broker_address(observer, cluster, asked.ordinal, question.credentials);
+    let ordinal = |node: &str| names::ordinal(cluster.name, node);
+    observer
+        .brokers
+        .partitions(&address, incarnation, freshness, ordinal)
+        .await
+}
+
+/// Which brokers refuse the operator's login, where there are users, and in what words.
+async fn login_refusals(
+    observer: &Observer,
+    question: &Question<'_>,
+    brokers: &[fsm::Broker],
+) -> BTreeMap<u32, String> {
+    let mut refusals = BTreeMap::new();
+    if question.credentials.logins.is_empty() {
+        return refusals;
+    }
+    for broker in brokers {
+        let pod = broker_pod(observer, question.cluster, broker.ordinal);
+        let Some(incarnation) = pod.as_deref().and_then(pod::incarnation) else {
+            continue;
+        };
+        let address = broker_address(
+            observer,
+            question.cluster,
+            broker.ordinal,
+            question.credentials,
+        );
+        let refusal = observer.brokers.refusal(&address, incarnation).await;
+        refusals.extend(refusal.map(|why| (broker.ordinal, why)));
+    }
+    refusals
+}
+
+/// Every broker up to the last of these, by ordinal, as a member of the cluster.
+pub(super) fn list_members(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    credentials: &Credentials,
+    brokers: &[fsm::Broker],
+) -> Vec<(Member, BrokerAddress)> {
+    let member = |ordinal| Member {
+        node_id: names::pod(cluster.name, ordinal),
+        addr: names::api_url(
+            cluster.name,
+            cluster.namespace,
             ordinal,
-            pod: pod.as_deref().map(pod::facts),
-            missing: fsm::MissingPod::Expected,
-            answer: fsm::Answer::NotAsked,
-            claim: claim.map(|claim| pod::claim(&claim, cluster.uid)),
-            external: self.external(cluster, ordinal, pod.as_deref()),
-        }
-    }
+            &observer.domain,
+            credentials.tls.is_some(),
+        ),
+    };
+    let end = brokers
+        .iter()
+        .map(|broker| broker.ordinal + 1)
+        .max()
+        .unwrap_or(0);
+    (0..end)
+        .map(|ordinal| {
+            (
+                member(ordinal),
+                broker_address(observer, cluster, ordinal, credentials),
+            )
+        })
+        .collect()
+}
 
-    pub(in crate::observe) fn pod(
-        &self,
-        cluster: ClusterKey<'_>,
-        ordinal: u32,
-    ) -> Option<Arc<Pod>> {
-        self.caches
-            .pods
-            .get(cluster.namespace, &names::pod(cluster.name, ordinal))
-    }
-
-    async fn ask_all(&self, question: &Question<'_>, replicas: u32, brokers: &mut [fsm::Broker]) {
-        let is_settled = |ordinal| {
-            brokers
-                .iter()
-                .any(|broker| broker.ordinal == ordinal && question.is_settled(broker))
-        };
-        let all_settled = (0..replicas).all(is_settled);
-        let freshness = if all_settled {
-            question.freshness.min(Freshness::Recent)
-        } else {
-            Freshness::Recent
-        };
-        self.ask(question, freshness, brokers).await;
-        // Answers of different times may contradict each other although every pod is well. Then all
-        // brokers are asked anew.
-        if freshness == Freshness::Settled && question.token.is_some() && !agree(brokers) {
-            self.ask(question, Freshness::Recent, brokers).await;
-        }
-    }
-
-    /// Asks every broker that can answer. One that is to become a member is asked before its pod is
-    /// ready, as the pod is not ready before the broker is a member.
-    async fn ask(
-        &self,
-        question: &Question<'_>,
-        freshness: Freshness,
-        brokers: &mut [fsm::Broker],
-    ) {
-        let ClusterKey {
-            namespace, name, ..
-        } = question.cluster;
-        let member = &|url: &str| names::ordinal_at(name, namespace, url, &self.domain);
-        let token = question.token;
-        let can_answer = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
-        let answers = brokers.iter().map(|broker| async move {
-            let found = self.pod(question.cluster, broker.ordinal);
-            let incarnation = found.as_deref().and_then(pod::incarnation);
-            let (Some(pod), Some(incarnation)) = (
-                broker.pod.as_ref().filter(|pod| can_answer(pod)),
-                incarnation,
-            ) else {
-                return fsm::Answer::NotAsked;
-            };
-            let address = self.address(question.cluster, broker.ordinal, question.credentials);
-            let inquiry = Inquiry {
-                freshness,
-                token,
-                member,
-                starts: !pod.is_up(),
-            };
-            match self.brokers.ask(&address, incarnation, &inquiry).await {
-                fsm::Answer::TokenRefused { .. } => fsm::Answer::TokenRefused {
-                    remedy: token_remedy(question.cluster),
-                },
-                answer => answer,
-            }
-        });
-        let answers = join_all(answers).await;
-        for (broker, answer) in brokers.iter_mut().zip(answers) {
-            broker.answer = answer;
-        }
-    }
-
-    /// What the brokers' metadata says of the partitions: the controller's leader is asked, or else
-    /// any broker that answers.
-    async fn partitions_of(
-        &self,
-        question: &Question<'_>,
-        brokers: &[fsm::Broker],
-    ) -> fsm::Partitions {
-        let cluster = question.cluster;
-        let refusals = self.login_refusals(question, brokers).await;
-        // Brokers of the newest revision read the newest users. If one of them refuses the
-        // operator's login, so would each that restarts from now on. Brokers with earlier users may
-        // refuse it, and another broker is asked.
-        let is_newest = |pod: &fsm::Pod| Some(pod.revision.as_str()) == question.revision;
-        let mut newest = brokers
-            .iter()
-            .filter(|broker| broker.pod.as_ref().is_some_and(is_newest));
-        if let Some((ordinal, why)) =
-            newest.find_map(|broker| refusals.get_key_value(&broker.ordinal))
-        {
-            return fsm::Partitions::AccessDenied {
-                why: format!("{why} (broker {ordinal})"),
-            };
-        }
-        let preference = |broker: &&fsm::Broker| {
-            let leads = matches!(broker.answer, fsm::Answer::Reported { leader: true, .. });
-            (!refusals.contains_key(&broker.ordinal), leads)
-        };
-        let asked = brokers
-            .iter()
-            .filter(|broker| is_healthy(broker))
-            .max_by_key(preference);
-        let pod = asked.and_then(|broker| self.pod(cluster, broker.ordinal));
-        let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::incarnation))
-        else {
-            return fsm::Partitions::Unknown {
-                why: "no broker answers".to_owned(),
-            };
-        };
-        let mut running = brokers.iter().filter(|broker| broker.pod.is_some());
-        let all_settled = running.all(|broker| is_healthy(broker) && question.is_settled(broker));
-        let freshness = if all_settled {
-            question.freshness
-        } else {
-            question.freshness.max(Freshness::Recent)
-        };
-        let address = self.address(cluster, asked.ordinal, question.credentials);
-        let ordinal = |node: &str| names::ordinal(cluster.name, node);
-        self.brokers
-            .partitions(&address, incarnation, freshness, ordinal)
-            .await
-    }
-
-    /// Which brokers refuse the operator's login, where there are users, and in what words.
-    async fn login_refusals(
-        &self,
-        question: &Question<'_>,
-        brokers: &[fsm::Broker],
-    ) -> BTreeMap<u32, String> {
-        let mut refusals = BTreeMap::new();
-        if question.credentials.logins.is_empty() {
-            return refusals;
-        }
-        for broker in brokers {
-            let pod = self.pod(question.cluster, broker.ordinal);
-            let Some(incarnation) = pod.as_deref().and_then(pod::incarnation) else {
-                continue;
-            };
-            let address = self.address(question.cluster, broker.ordinal, question.credentials);
-            let refusal = self.brokers.refusal(&address, incarnation).await;
-            refusals.extend(refusal.map(|why| (broker.ordinal, why)));
-        }
-        refusals
-    }
-
-    /// Every broker up to the last of these, by ordinal, as a member of the cluster.
-    pub(super) fn members(
-        &self,
-        cluster: ClusterKey<'_>,
-        credentials: &Credentials,
-        brokers: &[fsm::Broker],
-    ) -> Vec<(Member, BrokerAddress)> {
-        let member = |ordinal| Member {
-            node_id: names::pod(cluster.name, ordinal),
-            addr: names::api_url(
-                cluster.name,
-                cluster.namespace,
-                ordinal,
-                &self.domain,
-                credentials.tls.is_some(),
-            ),
-        };
-        let end = brokers
-            .iter()
-            .map(|broker| broker.ordinal + 1)
-            .max()
-            .unwrap_or(0);
-        (0..end)
-            .map(|ordinal| (member(ordinal), self.address(cluster, ordinal, credentials)))
-            .collect()
-    }
-
-    /// Where a broker is reached: by names alone, never by what a status says.
-    pub(in crate::observe) fn address(
-        &self,
-        cluster: ClusterKey<'_>,
-        ordinal: u32,
-        credentials: &Credentials,
-    ) -> BrokerAddress {
-        BrokerAddress {
-            namespace: cluster.namespace.to_owned(),
-            pod: names::pod(cluster.name, ordinal),
-            host: names::host(cluster.name, cluster.namespace, ordinal, &self.domain),
-            client_port: names::CLIENT_PORT,
-            api_port: names::API_PORT,
-            tls: credentials.tls.clone(),
-            logins: credentials.logins.clone(),
-        }
+/// Where a broker is reached: by names alone, never by what a status says.
+pub(in crate::observe) fn broker_address(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+    credentials: &Credentials,
+) -> BrokerAddress {
+    BrokerAddress {
+        namespace: cluster.namespace.to_owned(),
+        pod: names::pod(cluster.name, ordinal),
+        host: names::host(cluster.name, cluster.namespace, ordinal, &observer.domain),
+        client_port: names::CLIENT_PORT,
+        api_port: names::API_PORT,
+        tls: credentials.tls.clone(),
+        logins: credentials.logins.clone(),
     }
 }
 

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kube::ResourceExt;
-use rivven_fsm::cluster as fsm;
-use rivven_fsm::cluster::Object;
+use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::{Value, json};
 
 use super::admission::Chosen;
-use super::brokers::Reported;
+use super::brokers::{Reported, broker_pod};
 use super::stored::Stored;
 use crate::api::quantity::bytes;
-use crate::observe::Observer;
+use crate::observe::acls::add_acls;
 use crate::observe::history::{self, Revision};
 use crate::observe::key::ClusterKey;
-use crate::observe::ours;
+use crate::observe::live::cached_cluster_object;
 use crate::observe::pod::RESTARTED;
 use crate::observe::upgrade::UpgradeFrom;
+use crate::observe::{Observer, ours};
 use crate::{names, render};
 
 /// What the spec in force asks for. Empty while none is, and in a deletion.
@@ -28,118 +28,118 @@ pub(super) struct Desired {
     pub(super) outdated: Option<fsm::Outdated>,
 }
 
-impl Observer {
-    pub(super) fn desired(
-        &self,
-        stored: &Stored<'_>,
-        reported: &Reported,
-        chosen: &Chosen,
-        input: &render::Input<'_>,
-    ) -> Desired {
-        let (Some(in_force), None) = (&chosen.in_force, stored.deletion()) else {
-            return Desired::default();
-        };
-        let input = render::Input {
-            certificate: chosen.certificate.material.as_ref(),
-            ..*input
-        };
-        // What a halted rollout goes back to is made as it was, and what is accepted is settled.
-        let settled = (chosen.halt.is_none() && chosen.admission != fsm::Admission::Accepted)
-            .then(|| stored.history.settled(in_force, &input));
-        let revision = settled.as_ref().unwrap_or(in_force);
-        let input = revision.input(&input);
+pub(super) fn render_desired(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    reported: &Reported,
+    chosen: &Chosen,
+    input: &render::Input<'_>,
+) -> Desired {
+    let (Some(in_force), None) = (&chosen.in_force, stored.deletion()) else {
+        return Desired::default();
+    };
+    let input = render::Input {
+        certificate: chosen.certificate.material.as_ref(),
+        ..*input
+    };
+    // What a halted rollout goes back to is made as it was, and what is accepted is settled.
+    let settled = (chosen.halt.is_none() && chosen.admission != fsm::Admission::Accepted)
+        .then(|| stored.history.settled(in_force, &input));
+    let revision = settled.as_ref().unwrap_or(in_force);
+    let input = revision.input(&input);
 
-        let mut objects = render::cluster_of(revision.generation, &input);
-        objects.retain(|object, _| self.allowed.has(*object));
-        let proven = stored.history.proven_then(
-            revision,
-            &input,
-            stored.stateful_set.as_ref(),
-            &reported.brokers,
-        );
-        let versions = (stored.running().spec.release(), revision.spec.release());
-        let upgrade_from = UpgradeFrom::next(
-            stored.history.upgrade_from.as_ref(),
-            versions,
-            &reported.brokers,
-        );
-        // It must outlive the operator.
-        for object in [Object::ConfigMap, Object::StatefulSet] {
-            if let Some(object) = objects.get_mut(&object) {
-                history::carry(object, revision, proven, chosen.halt.as_ref());
-                if let Some(from) = &upgrade_from {
-                    object["metadata"]["annotations"][names::UPGRADE_FROM] =
-                        json!(json!(from).to_string());
-                }
+    let mut objects = render::cluster_of(revision.generation, &input);
+    objects.retain(|object, _| observer.allowed.has(*object));
+    let proven = stored.history.proven_then(
+        revision,
+        &input,
+        stored.stateful_set.as_ref(),
+        &reported.brokers,
+    );
+    let versions = (stored.running().spec.release(), revision.spec.release());
+    let upgrade_from = UpgradeFrom::next(
+        stored.history.upgrade_from.as_ref(),
+        versions,
+        &reported.brokers,
+    );
+    // It must outlive the operator.
+    for object in [Object::ConfigMap, Object::StatefulSet] {
+        if let Some(object) = objects.get_mut(&object) {
+            history::carry(object, revision, proven, chosen.halt.as_ref());
+            if let Some(from) = &upgrade_from {
+                object["metadata"]["annotations"][names::UPGRADE_FROM] =
+                    json!(json!(from).to_string());
             }
-        }
-        let remains = remains(stored, chosen.storage_bytes);
-        if let Some(set) = objects.get_mut(&Object::StatefulSet) {
-            adjust(set, revision, stored, reported, chosen.storage_bytes);
-            if remains.is_none()
-                && let Some(at) = self.restarted_by_kubectl(stored, reported)
-            {
-                set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
-            }
-        }
-        if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
-            && let Some(home) = self.home_of_the_operator(stored.key)
-        {
-            render::admit_operator_of(&home, policy);
-        }
-        if let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget)
-            && reported
-                .brokers
-                .iter()
-                .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
-        {
-            // The volume goes with its broker, and a drain of the node would stop that as well as
-            // the operator could.
-            budget["spec"]["maxUnavailable"] = json!(0);
-        }
-        if let Some(map) = objects.get_mut(&Object::ConfigMap)
-            && let Some(remains) = remains
-        {
-            map["metadata"]["annotations"][names::REPLACED] = remains;
-        }
-        if let Some(map) = objects.get_mut(&Object::ConfigMap)
-            && input.capabilities.acls
-            && input.spec.auth.enabled
-        {
-            self.add_acls(stored.cluster, map);
-        }
-        let risks = revision.risks(&input);
-        let restart = restart_command(input.namespace, input.name);
-        Desired {
-            objects,
-            outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
         }
     }
-
-    /// When `kubectl rollout restart` was last used, as the brokers' pods tell, where somebody took
-    /// the StatefulSet away from around them. The next one would restart them again if it did not
-    /// say the same.
-    fn restarted_by_kubectl(&self, stored: &Stored<'_>, reported: &Reported) -> Option<String> {
-        let brokers = reported
+    let remains = remains(stored, chosen.storage_bytes);
+    if let Some(set) = objects.get_mut(&Object::StatefulSet) {
+        adjust(set, revision, stored, reported, chosen.storage_bytes);
+        if remains.is_none()
+            && let Some(at) = restarted_by_kubectl(observer, stored, reported)
+        {
+            set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
+        }
+    }
+    if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
+        && let Some(home) = operator_namespace(observer, stored.key)
+    {
+        render::admit_operator_of(&home, policy);
+    }
+    if let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget)
+        && reported
             .brokers
             .iter()
-            .filter(|_| stored.live_set.is_none());
-        let pods = brokers.filter_map(|broker| self.pod(stored.key, broker.ordinal));
-        pods.filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
-            .max()
+            .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
+    {
+        // The volume goes with its broker, and a drain of the node would stop that as well as
+        // the operator could.
+        budget["spec"]["maxUnavailable"] = json!(0);
+    }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap)
+        && let Some(remains) = remains
+    {
+        map["metadata"]["annotations"][names::REPLACED] = remains;
+    }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap)
+        && input.capabilities.acls
+        && input.spec.auth.enabled
+    {
+        add_acls(observer, stored.cluster, map);
+    }
+    let risks = revision.risks(&input);
+    let restart = restart_command(input.namespace, input.name);
+    Desired {
+        objects,
+        outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
     }
 }
 
-impl Observer {
-    /// The namespace of the operator's pod. A program that only plans is no operator, and takes what
-    /// the operator wrote last.
-    fn home_of_the_operator(&self, cluster: ClusterKey<'_>) -> Option<Arc<str>> {
-        if !self.trusts {
-            return self.home.clone();
-        }
-        let policy = self.cached(cluster, Object::NetworkPolicy).ok()??;
-        render::operator_of(&policy).map(Arc::from)
+/// When `kubectl rollout restart` was last used, as the brokers' pods tell, where somebody took
+/// the StatefulSet away from around them. The next one would restart them again if it did not
+/// say the same.
+fn restarted_by_kubectl(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    reported: &Reported,
+) -> Option<String> {
+    let brokers = reported
+        .brokers
+        .iter()
+        .filter(|_| stored.live_set.is_none());
+    let pods = brokers.filter_map(|broker| broker_pod(observer, stored.key, broker.ordinal));
+    pods.filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
+        .max()
+}
+
+/// The namespace of the operator's pod. A program that only plans is no operator, and takes what
+/// the operator wrote last.
+fn operator_namespace(observer: &Observer, cluster: ClusterKey<'_>) -> Option<Arc<str>> {
+    if !observer.trusts {
+        return observer.home.clone();
     }
+    let policy = cached_cluster_object(observer, cluster, Object::NetworkPolicy).ok()??;
+    render::operator_of(&policy).map(Arc::from)
 }
 
 /// What of the StatefulSet the next one takes over, as long as it is to be replaced or is gone. It

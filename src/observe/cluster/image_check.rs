@@ -13,8 +13,10 @@ use super::desired::Desired;
 use super::objects::Compared;
 use super::stored::Stored;
 use crate::api::common::reference;
-use crate::observe::attempts::{is_complete, of_job};
+use crate::observe::attempts::{is_complete, of_job, pods_of_jobs};
+use crate::observe::explained::{explain_start, why_no_pod_of_job};
 use crate::observe::history::Revision;
+use crate::observe::live::cached_cluster_object;
 use crate::observe::{ObserveError, Observer, pod};
 use crate::{names, render};
 
@@ -36,7 +38,7 @@ pub(super) async fn observe(
     if observer.trusts || stored.deletion().is_some() {
         return Ok(Checked::default());
     }
-    let live = observer.cached(key, Object::ImageCheckJob)?;
+    let live = cached_cluster_object(observer, key, Object::ImageCheckJob)?;
     let Some(image) = unchecked_image(stored) else {
         return Ok(Checked {
             live,
@@ -90,11 +92,11 @@ async fn progress(observer: &Observer, namespace: &str, job: &Value) -> ImageChe
         return ImageCheck::Passed;
     }
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
-    let Some(newest) = observer.attempts(namespace, &BTreeSet::from([uid])).pop() else {
+    let Some(newest) = pods_of_jobs(observer, namespace, &BTreeSet::from([uid])).pop() else {
         let why = if job["status"]["failed"].as_u64() > job["spec"]["backoffLimit"].as_u64() {
             Some("its Job has failed, and the pods are gone".to_owned())
         } else {
-            observer.why_no_pod_of_job(namespace, uid).await
+            why_no_pod_of_job(observer, namespace, uid).await
         };
         return why.map_or(ImageCheck::Pending, |why| ImageCheck::Blocked { why });
     };
@@ -103,7 +105,7 @@ async fn progress(observer: &Observer, namespace: &str, job: &Value) -> ImageChe
         // Its container never restarts, so it has no previous log.
         exit.command = exit.command.trim_end_matches(" -p").to_owned();
     }
-    observer.explain_start(namespace, &mut pod).await;
+    explain_start(observer, namespace, &mut pod).await;
     ImageCheck::Started(Box::new(pod))
 }
 

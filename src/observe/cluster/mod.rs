@@ -14,32 +14,36 @@
 //! What could not be read is passed on as that (`Presence::Unknown`, `Answer::Missing`), and counts
 //! as unsafe.
 
-mod admission;
-mod brokers;
-mod dependents;
-mod desired;
-mod image_check;
-mod objects;
-mod references;
-mod restore;
-mod stored;
-mod volumes;
+pub(crate) mod admission;
+pub(crate) mod brokers;
+pub(crate) mod dependents;
+pub(crate) mod desired;
+pub(crate) mod image_check;
+pub(crate) mod objects;
+pub(crate) mod references;
+pub(crate) mod restore;
+pub(crate) mod stored;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::cluster as fsm;
-use rivven_fsm::cluster::Object;
+use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::Value;
 
 use self::admission::{Chosen, choose};
-use self::brokers::Reported;
-use self::desired::Desired;
-use self::objects::Compared;
-use self::restore::Restoring;
-use self::stored::{Stored, policy};
+use self::brokers::{Reported, broker_pod, list_members, query_brokers};
+use self::dependents::list_dependents;
+use self::desired::{Desired, render_desired};
+use self::objects::{Compared, compare_objects};
+use self::references::read_references;
+use self::restore::{Restoring, observe_restore_job};
+use self::stored::{Stored, policy, read_stored};
+use self::volumes::add_volumes;
+use super::explained::explain_brokers;
+use super::monitor::compare_monitor;
 use super::{ObserveError, Observer};
 use crate::api::RivvenCluster;
 use crate::broker::{BrokerAddress, Login, Member, Token};
@@ -68,181 +72,190 @@ pub struct ClusterView {
     pub template: String,
 }
 
-impl Observer {
-    /// Looks at a cluster.
-    pub async fn cluster(
-        &self,
-        cluster: &RivvenCluster,
-        now: DateTime<Utc>,
-    ) -> Result<ClusterView, ObserveError> {
-        let stored = self.stored(cluster).await?;
-        let references = self.references(stored.key, stored.specs()).await;
-        let mut reported = self.reported(&stored).await;
+/// Looks at a cluster.
+pub async fn observe_cluster(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    now: DateTime<Utc>,
+) -> Result<ClusterView, ObserveError> {
+    let stored = read_stored(observer, cluster).await?;
+    let references = read_references(observer, stored.key, stored.specs()).await;
+    let mut reported = query_brokers(observer, &stored).await;
 
-        let hashes = references.hashes(stored.own_set());
-        let input = self.input(&stored, &hashes);
-        let checked = Box::pin(image_check::observe(self, &stored, &input, now)).await?;
-        let chosen = choose(
-            &stored,
-            &references,
-            &reported,
-            &self.allowed,
-            checked.refusal.as_ref(),
-            &input,
-            now,
-        );
-        let mut desired = self.desired(&stored, &reported, &chosen, &input);
+    let hashes = references.hashes(stored.own_set());
+    let input = render_input(observer, &stored, &hashes);
+    let checked = Box::pin(image_check::observe(observer, &stored, &input, now)).await?;
+    let chosen = choose(
+        &stored,
+        &references,
+        &reported,
+        &observer.allowed,
+        checked.refusal.as_ref(),
+        &input,
+        now,
+    );
+    let mut desired = render_desired(observer, &stored, &reported, &chosen, &input);
 
-        let monitor = self.cluster_monitor(stored.key, &mut desired.objects).await;
-        let mut compared = self
-            .compared(&stored, &references, &reported, &chosen, &desired)
-            .await?;
-        compared.add(Object::ServiceMonitor, monitor);
-        checked.add(
-            chosen.admission.refusals(),
-            stored.key.uid,
-            &mut desired,
-            &mut compared,
-        );
-        let restoring = self
-            .restoring(&stored, &chosen, &input, &mut desired, &mut compared)
-            .await?;
-        self.add_volumes(&stored, &chosen, &mut reported.brokers, now)
-            .await?;
-        self.explain_brokers(
-            stored.key,
-            stored.stateful_set.as_ref(),
-            &mut reported.brokers,
-        )
-        .await;
-        Ok(self.view(
-            stored,
-            reported,
-            chosen,
-            desired,
-            (compared, restoring),
-            now,
-        ))
+    let monitor = compare_monitor(observer, stored.key, &mut desired.objects).await;
+    let mut compared =
+        compare_objects(observer, &stored, &references, &reported, &chosen, &desired).await?;
+    compared.add(Object::ServiceMonitor, monitor);
+    checked.add(
+        chosen.admission.refusals(),
+        stored.key.uid,
+        &mut desired,
+        &mut compared,
+    );
+    let restoring = observe_restore_job(
+        observer,
+        &stored,
+        &chosen,
+        &input,
+        &mut desired,
+        &mut compared,
+    )
+    .await?;
+    add_volumes(observer, &stored, &chosen, &mut reported.brokers, now).await?;
+    explain_brokers(
+        observer,
+        stored.key,
+        stored.stateful_set.as_ref(),
+        &mut reported.brokers,
+    )
+    .await;
+    Ok(build_view(
+        observer,
+        stored,
+        reported,
+        chosen,
+        desired,
+        (compared, restoring),
+        now,
+    ))
+}
+
+/// What templates and objects are made of, but for the spec and its certificate.
+fn render_input<'a>(
+    observer: &'a Observer,
+    stored: &'a Stored<'_>,
+    hashes: &'a BTreeMap<String, String>,
+) -> render::Input<'a> {
+    render::Input {
+        name: stored.key.name,
+        namespace: stored.key.namespace,
+        uid: stored.key.uid,
+        spec: &stored.cluster.spec,
+        closed: stored.closed,
+        capabilities: stored.running().capabilities(),
+        domain: &observer.domain,
+        restarted_at: stored
+            .cluster
+            .annotations()
+            .get(names::RESTARTED_AT)
+            .map(String::as_str),
+        certificate: None,
+        rules: hashes,
     }
+}
 
-    /// What templates and objects are made of, but for the spec and its certificate.
-    fn input<'a>(
-        &'a self,
-        stored: &'a Stored<'_>,
-        hashes: &'a BTreeMap<String, String>,
-    ) -> render::Input<'a> {
-        render::Input {
-            name: stored.key.name,
-            namespace: stored.key.namespace,
-            uid: stored.key.uid,
-            spec: &stored.cluster.spec,
-            closed: stored.closed,
-            capabilities: stored.running().capabilities(),
-            domain: &self.domain,
-            restarted_at: stored
-                .cluster
-                .annotations()
-                .get(names::RESTARTED_AT)
-                .map(String::as_str),
-            certificate: None,
-            rules: hashes,
-        }
-    }
-
-    /// Whether a pod is still there whose restart a person asked for regardless of windows.
-    fn restarts_now(&self, stored: &Stored<'_>, reported: &Reported) -> bool {
-        let annotations = stored.cluster.annotations();
-        let asked = annotations.get(names::RESTARTED_AT);
-        let is_urgent = asked.is_some() && annotations.get(names::RESTART_NOW) == asked;
-        let mut pods = reported
-            .brokers
-            .iter()
-            .filter_map(|broker| self.pod(stored.key, broker.ordinal));
-        pods.any(|pod| {
-            let is_set = |key| {
-                pod.annotations()
-                    .get(key)
-                    .is_some_and(|value| value == "true")
-            };
-            (is_set(names::RESTART) && is_set(names::RESTART_NOW))
-                || (is_urgent && pod.annotations().get(names::RESTARTED_AT) != asked)
-        })
-    }
-
-    /// What all stages found.
-    fn view(
-        &self,
-        stored: Stored<'_>,
-        reported: Reported,
-        chosen: Chosen,
-        desired: Desired,
-        (compared, restoring): (Compared, Restoring),
-        now: DateTime<Utc>,
-    ) -> ClusterView {
-        let (cluster, deletion, spec) = (stored.cluster, stored.deletion(), chosen.spec(&stored));
-        let (certificate, closed) = (&chosen.certificate, stored.closed);
-        let observation = fsm::Observation {
-            seen_at: now,
-            recorded: cluster
-                .status
-                .as_ref()
-                .and_then(|status| status.phase)
-                .map(Into::into),
-            deletion,
-            finalizer: stored.has_finalizer(),
-            paused: cluster.spec.paused,
-            adopt_volumes: cluster
-                .annotations()
-                .get(names::ADOPT_VOLUMES)
-                .is_some_and(|value| value == "true"),
-            windows: if self.restarts_now(&stored, &reported) {
-                Vec::new()
-            } else {
-                spec.windows()
-            },
-            min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
-            replicas: spec.replicas,
-            rebalance: spec.rebalance,
-            exposure: spec.exposure(closed),
-            scale_in: policy(spec.storage.scale_in_policy),
-            storage_bytes: chosen.storage_bytes,
-            auto_expand: spec.auto_expand(),
-            certificate: spec.tls.enabled.then(|| fsm::Certificate {
-                awaited: certificate.awaited.clone(),
-                ends_soon: certificate.ends_soon,
-            }),
-            capabilities: match &chosen.in_force {
-                Some(in_force) => in_force.as_reported(&reported.brokers),
-                None => chosen.requested.capabilities(),
-            },
-            dependents: if deletion.is_some() {
-                self.dependents(stored.key)
-            } else {
-                Vec::new()
-            },
-            formed: stored.is_formed(),
-            stateful_set: stored.stateful_set.map(|set| fsm::StatefulSet {
-                proven: chosen.has_way_back,
-                outdated: desired.outdated,
-                ..set
-            }),
-            restore: restoring.restore,
-            moves: stored.moves,
-            admission: chosen.admission,
-            objects: compared.objects,
-            partitions: reported.partitions,
-            brokers: reported.brokers,
+/// Whether a pod is still there whose restart a person asked for regardless of windows.
+fn has_urgent_restart(observer: &Observer, stored: &Stored<'_>, reported: &Reported) -> bool {
+    let annotations = stored.cluster.annotations();
+    let asked = annotations.get(names::RESTARTED_AT);
+    let is_urgent = asked.is_some() && annotations.get(names::RESTART_NOW) == asked;
+    let mut pods = reported
+        .brokers
+        .iter()
+        .filter_map(|broker| broker_pod(observer, stored.key, broker.ordinal));
+    pods.any(|pod| {
+        let is_set = |key| {
+            pod.annotations()
+                .get(key)
+                .is_some_and(|value| value == "true")
         };
-        ClusterView {
-            members: self.members(stored.key, &reported.credentials, &observation.brokers),
-            observation,
-            desired: desired.objects,
-            live: compared.live,
-            volume: restoring.volume,
-            token: compared.token,
-            login: compared.login,
-            closed,
-            template: chosen.template,
-        }
+        (is_set(names::RESTART) && is_set(names::RESTART_NOW))
+            || (is_urgent && pod.annotations().get(names::RESTARTED_AT) != asked)
+    })
+}
+
+/// What all stages found.
+fn build_view(
+    observer: &Observer,
+    stored: Stored<'_>,
+    reported: Reported,
+    chosen: Chosen,
+    desired: Desired,
+    (compared, restoring): (Compared, Restoring),
+    now: DateTime<Utc>,
+) -> ClusterView {
+    let (cluster, deletion, spec) = (stored.cluster, stored.deletion(), chosen.spec(&stored));
+    let (certificate, closed) = (&chosen.certificate, stored.closed);
+    let observation = fsm::Observation {
+        seen_at: now,
+        recorded: cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.phase)
+            .map(Into::into),
+        deletion,
+        finalizer: stored.has_finalizer(),
+        paused: cluster.spec.paused,
+        adopt_volumes: cluster
+            .annotations()
+            .get(names::ADOPT_VOLUMES)
+            .is_some_and(|value| value == "true"),
+        windows: if has_urgent_restart(observer, &stored, &reported) {
+            Vec::new()
+        } else {
+            spec.windows()
+        },
+        min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
+        replicas: spec.replicas,
+        rebalance: spec.rebalance,
+        exposure: spec.exposure(closed),
+        scale_in: policy(spec.storage.scale_in_policy),
+        storage_bytes: chosen.storage_bytes,
+        auto_expand: spec.auto_expand(),
+        certificate: spec.tls.enabled.then(|| fsm::Certificate {
+            awaited: certificate.awaited.clone(),
+            ends_soon: certificate.ends_soon,
+        }),
+        capabilities: match &chosen.in_force {
+            Some(in_force) => in_force.as_reported(&reported.brokers),
+            None => chosen.requested.capabilities(),
+        },
+        dependents: if deletion.is_some() {
+            list_dependents(observer, stored.key)
+        } else {
+            Vec::new()
+        },
+        formed: stored.is_formed(),
+        stateful_set: stored.stateful_set.map(|set| fsm::StatefulSet {
+            proven: chosen.has_way_back,
+            outdated: desired.outdated,
+            ..set
+        }),
+        restore: restoring.restore,
+        moves: stored.moves,
+        admission: chosen.admission,
+        objects: compared.objects,
+        partitions: reported.partitions,
+        brokers: reported.brokers,
+    };
+    ClusterView {
+        members: list_members(
+            observer,
+            stored.key,
+            &reported.credentials,
+            &observation.brokers,
+        ),
+        observation,
+        desired: desired.objects,
+        live: compared.live,
+        volume: restoring.volume,
+        token: compared.token,
+        login: compared.login,
+        closed,
+        template: chosen.template,
     }
 }

@@ -13,7 +13,11 @@ use super::references::References;
 use super::stored::Stored;
 use crate::broker::{Login, Token};
 use crate::names;
-use crate::observe::live::{Keys, OwnSecret};
+use crate::observe::credentials::login_to_keep;
+use crate::observe::external::surplus_external_objects;
+use crate::observe::live::{
+    Keys, OwnSecret, compare_object, live_cluster_object, read_auth_secret,
+};
 use crate::observe::{ObserveError, Observer};
 
 /// How the live objects stand to the desired ones.
@@ -38,131 +42,135 @@ impl Compared {
     }
 }
 
-impl Observer {
-    pub(super) async fn compared(
-        &self,
-        stored: &Stored<'_>,
-        references: &References<'_>,
-        reported: &Reported,
-        chosen: &Chosen,
-        desired: &Desired,
-    ) -> Result<Compared, ObserveError> {
-        let secret = match &reported.secret {
-            Some(secret) => secret.clone(),
-            None if desired.objects.is_empty() => return Ok(Compared::default()),
-            None => self.auth_secret(stored.key).await,
-        };
-        let token = secret.keys.as_ref().map(|keys| keys.token.clone());
-        if desired.objects.is_empty() {
-            return Ok(Compared {
-                token,
-                ..Compared::default()
-            });
-        }
-        let kept = secret.keys.as_ref().and_then(|keys| keys.login.as_ref());
-        let login = self.login_to_keep(stored.key, references.users(chosen.spec(stored)), kept);
-        let mut compared = Compared {
+pub(super) async fn compare_objects(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    references: &References<'_>,
+    reported: &Reported,
+    chosen: &Chosen,
+    desired: &Desired,
+) -> Result<Compared, ObserveError> {
+    let secret = match &reported.secret {
+        Some(secret) => secret.clone(),
+        None if desired.objects.is_empty() => return Ok(Compared::default()),
+        None => read_auth_secret(observer, stored.key).await,
+    };
+    let token = secret.keys.as_ref().map(|keys| keys.token.clone());
+    if desired.objects.is_empty() {
+        return Ok(Compared {
             token,
-            login,
             ..Compared::default()
-        };
-        self.compare_secret(stored, secret, desired, &mut compared);
-        self.compare_others(stored, desired, &mut compared).await;
-        self.find_unwanted(stored, reported, chosen, desired, &mut compared)?;
-        Ok(compared)
-    }
-
-    /// The Secret has the token from the day that it was made; only the login and the metadata can
-    /// be behind.
-    fn compare_secret(
-        &self,
-        stored: &Stored<'_>,
-        secret: OwnSecret,
-        desired: &Desired,
-        compared: &mut Compared,
-    ) {
-        let wanted = desired
-            .objects
-            .get(&Object::AuthSecret)
-            .unwrap_or(&Value::Null);
-        let is_drifted = |keys: &Keys| {
-            self.presence(wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
-        };
-        let is_there = secret.presence == Presence::Current;
-        let presence = match secret.keys {
-            Some(keys) if is_there && (keys.login != compared.login || is_drifted(&keys)) => {
-                // It is about to be written, and what is remembered of it will be outdated.
-                self.read_cache
-                    .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
-                compared
-                    .live
-                    .insert(Object::AuthSecret, keys.live.as_ref().clone());
-                Presence::Stale
-            }
-            _ => secret.presence,
-        };
-        compared.objects.push((Object::AuthSecret, presence));
-    }
-
-    async fn compare_others(
-        &self,
-        stored: &Stored<'_>,
-        desired: &Desired,
-        compared: &mut Compared,
-    ) {
-        let is_compared_apart =
-            |object: &Object| matches!(object, Object::AuthSecret | Object::ServiceMonitor);
-        let others = desired
-            .objects
-            .iter()
-            .filter(|(object, _)| !is_compared_apart(object));
-        let found = others.map(|(object, wanted)| async move {
-            let live = match object {
-                Object::StatefulSet => Ok(stored.live_set.clone()),
-                _ => self.live(stored.key, *object).await,
-            };
-            (*object, wanted, live)
         });
-        for (object, wanted, live) in join_all(found).await {
-            let presence = match &live {
-                Ok(live) => self.presence(wanted, live.as_ref(), stored.key.uid),
-                Err(error) => Presence::Unknown { why: error.cause() },
-            };
-            compared.objects.push((object, presence));
+    }
+    let kept = secret.keys.as_ref().and_then(|keys| keys.login.as_ref());
+    let login = login_to_keep(
+        observer,
+        stored.key,
+        references.users(chosen.spec(stored)),
+        kept,
+    );
+    let mut compared = Compared {
+        token,
+        login,
+        ..Compared::default()
+    };
+    compare_secret(observer, stored, secret, desired, &mut compared);
+    compare_others(observer, stored, desired, &mut compared).await;
+    find_unwanted(observer, stored, reported, chosen, desired, &mut compared)?;
+    Ok(compared)
+}
+
+/// The Secret has the token from the day that it was made; only the login and the metadata can
+/// be behind.
+fn compare_secret(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    secret: OwnSecret,
+    desired: &Desired,
+    compared: &mut Compared,
+) {
+    let wanted = desired
+        .objects
+        .get(&Object::AuthSecret)
+        .unwrap_or(&Value::Null);
+    let is_drifted = |keys: &Keys| {
+        compare_object(observer, wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
+    };
+    let is_there = secret.presence == Presence::Current;
+    let presence = match secret.keys {
+        Some(keys) if is_there && (keys.login != compared.login || is_drifted(&keys)) => {
+            // It is about to be written, and what is remembered of it will be outdated.
+            observer
+                .read_cache
+                .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
             compared
                 .live
-                .extend(live.ok().flatten().map(|live| (object, live)));
+                .insert(Object::AuthSecret, keys.live.as_ref().clone());
+            Presence::Stale
         }
-    }
+        _ => secret.presence,
+    };
+    compared.objects.push((Object::AuthSecret, presence));
+}
 
-    fn find_unwanted(
-        &self,
-        stored: &Stored<'_>,
-        reported: &Reported,
-        chosen: &Chosen,
-        desired: &Desired,
-        compared: &mut Compared,
-    ) -> Result<(), ObserveError> {
-        let runs = |ordinal| {
-            reported
-                .brokers
-                .iter()
-                .any(|broker| broker.ordinal == ordinal && broker.pod.is_some())
+async fn compare_others(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    desired: &Desired,
+    compared: &mut Compared,
+) {
+    let is_compared_apart =
+        |object: &Object| matches!(object, Object::AuthSecret | Object::ServiceMonitor);
+    let others = desired
+        .objects
+        .iter()
+        .filter(|(object, _)| !is_compared_apart(object));
+    let found = others.map(|(object, wanted)| async move {
+        let live = match object {
+            Object::StatefulSet => Ok(stored.live_set.clone()),
+            _ => live_cluster_object(observer, stored.key, *object).await,
         };
-        // A broker that leaves is reached from outside until it is gone.
-        let stays = |ordinal| {
-            chosen.spec(stored).external_access.is_some()
-                && self.allowed.has(Object::ExternalService(ordinal))
-                && runs(ordinal)
+        (*object, wanted, live)
+    });
+    for (object, wanted, live) in join_all(found).await {
+        let presence = match &live {
+            Ok(live) => compare_object(observer, wanted, live.as_ref(), stored.key.uid),
+            Err(error) => Presence::Unknown { why: error.cause() },
         };
-        for (object, live) in self.unwanted(stored.key, &desired.objects, stays)? {
-            let uid = live["metadata"]["uid"]
-                .as_str()
-                .unwrap_or_default()
-                .to_owned();
-            compared.objects.push((object, Presence::Surplus { uid }));
-            compared.live.insert(object, live);
-        }
-        Ok(())
+        compared.objects.push((object, presence));
+        compared
+            .live
+            .extend(live.ok().flatten().map(|live| (object, live)));
     }
+}
+
+fn find_unwanted(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    reported: &Reported,
+    chosen: &Chosen,
+    desired: &Desired,
+    compared: &mut Compared,
+) -> Result<(), ObserveError> {
+    let runs = |ordinal| {
+        reported
+            .brokers
+            .iter()
+            .any(|broker| broker.ordinal == ordinal && broker.pod.is_some())
+    };
+    // A broker that leaves is reached from outside until it is gone.
+    let stays = |ordinal| {
+        chosen.spec(stored).external_access.is_some()
+            && observer.allowed.has(Object::ExternalService(ordinal))
+            && runs(ordinal)
+    };
+    for (object, live) in surplus_external_objects(observer, stored.key, &desired.objects, stays)? {
+        let uid = live["metadata"]["uid"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
+        compared.objects.push((object, Presence::Surplus { uid }));
+        compared.live.insert(object, live);
+    }
+    Ok(())
 }

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::Certificate;
 use crate::names;
-use crate::observe::certificate::{Lack, Verdict};
-use crate::observe::credentials::Users;
+use crate::observe::certificate::{Lack, Verdict, cached_certificate};
+use crate::observe::credentials::{Users, read_users};
 use crate::observe::key::ClusterKey;
 use crate::observe::read_cache::Key;
-use crate::observe::{ObserveError, Observer, compare};
+use crate::observe::{ObserveError, Observer, compare, read_named};
 
 type ReadCertificate = Result<Arc<Certificate>, Lack>;
 
@@ -33,48 +33,52 @@ pub(super) struct References<'a> {
     trusts: bool,
 }
 
-impl Observer {
-    pub(super) async fn references<'a>(
-        &self,
-        cluster: ClusterKey<'_>,
-        specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
-    ) -> References<'a> {
-        let mut read = References {
-            trusts: self.trusts,
-            ..References::default()
-        };
-        for spec in specs {
-            if !read.certificates.iter().any(|(tls, _)| **tls == spec.tls) {
-                read.certificates
-                    .push((&spec.tls, self.certificate(cluster, &spec.tls).await));
-            }
-            if let Some(name) = spec.users().filter(|name| !read.users.contains_key(name)) {
-                read.users
-                    .insert(name, self.users(cluster.namespace, name).await);
-            }
-            if let Some(name) = spec.rules().filter(|name| !read.rules.contains_key(name)) {
-                read.rules
-                    .insert(name, self.rules(cluster.namespace, name).await);
-            }
+pub(super) async fn read_references<'a>(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
+) -> References<'a> {
+    let mut read = References {
+        trusts: observer.trusts,
+        ..References::default()
+    };
+    for spec in specs {
+        if !read.certificates.iter().any(|(tls, _)| **tls == spec.tls) {
+            read.certificates.push((
+                &spec.tls,
+                cached_certificate(observer, cluster, &spec.tls).await,
+            ));
         }
-        read
+        if let Some(name) = spec.users().filter(|name| !read.users.contains_key(name)) {
+            read.users
+                .insert(name, read_users(observer, cluster.namespace, name).await);
+        }
+        if let Some(name) = spec.rules().filter(|name| !read.rules.contains_key(name)) {
+            read.rules
+                .insert(name, rules_hash(observer, cluster.namespace, name).await);
+        }
     }
+    read
+}
 
-    /// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
-    /// read counts for some minutes.
-    async fn rules(&self, namespace: &str, name: &str) -> Result<Option<String>, ObserveError> {
-        let key = Key::shared(namespace, format!("ConfigMap {name}"));
-        let seen = self.read_cache.get::<String>(&key);
-        if seen.is_some() {
-            return Ok(seen);
-        }
-        let Some(map) = self.read::<ConfigMap>(namespace, name).await? else {
-            return Ok(None);
-        };
-        let hash = compare::hash(&json!([map.data, map.binary_data]));
-        self.read_cache.insert(key, hash.clone(), 0);
-        Ok(Some(hash))
+/// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
+/// read counts for some minutes.
+async fn rules_hash(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<String>, ObserveError> {
+    let key = Key::shared(namespace, format!("ConfigMap {name}"));
+    let seen = observer.read_cache.get::<String>(&key);
+    if seen.is_some() {
+        return Ok(seen);
     }
+    let Some(map) = read_named::<ConfigMap>(observer, namespace, name).await? else {
+        return Ok(None);
+    };
+    let hash = compare::hash(&json!([map.data, map.binary_data]));
+    observer.read_cache.insert(key, hash.clone(), 0);
+    Ok(Some(hash))
 }
 
 impl References<'_> {
@@ -206,8 +210,11 @@ mod tests {
             name: "x",
             uid: "u",
         };
-        let rules =
-            async |set: Option<&Value>| observer.references(cluster, [&spec]).await.hashes(set);
+        let rules = async |set: Option<&Value>| {
+            read_references(&observer, cluster, [&spec])
+                .await
+                .hashes(set)
+        };
         let first = rules(None).await;
         assert_eq!(first.len(), 1);
         *content.lock().unwrap() = Some("b");

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
-use rivven_fsm::cluster as fsm;
-use rivven_fsm::cluster::Object;
+use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::Value;
 
+use super::brokers::broker_pod;
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::observe::history::{History, Revision};
 use crate::observe::key::ClusterKey;
-use crate::observe::live::{is_foreign, value};
-use crate::observe::{ObserveError, Observer, canary, certificate, moves, pod};
+use crate::observe::live::{cached_cluster_object, is_foreign, value};
+use crate::observe::{ObserveError, Observer, canary, certificate, moves, pod, read_named};
 use crate::{names, render};
 
 /// What Kubernetes stores of a cluster.
@@ -42,104 +42,110 @@ pub(super) struct Stored<'a> {
     pub(super) is_first_pod: bool,
 }
 
-impl Observer {
-    pub(super) async fn stored<'a>(
-        &self,
-        cluster: &'a RivvenCluster,
-    ) -> Result<Stored<'a>, ObserveError> {
-        let key = ClusterKey::of(cluster);
-        let found = self.stateful_set(cluster, key).await?;
-        let live_set = found.as_deref().map(value).transpose()?;
-        let own = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
-        let stateful_set = found
-            .as_deref()
-            .filter(|_| own.is_some())
-            .map(pod::stateful_set);
-        let map = self.cached(key, Object::ConfigMap).ok().flatten();
-        let own_map = map.as_ref().filter(|map| !is_foreign(map, key.uid));
-        let is_new = !has_finalizer(cluster) && own.is_none() && own_map.is_none();
-        let history = own.map_or_else(|| self.outlived(key, map.as_ref()), History::of);
-        let noted = cluster.annotations().get(names::MOVES);
-        Ok(Stored {
-            cluster,
-            key,
-            stateful_set,
-            requested: history.requested(cluster),
-            is_first_pod: history.proven.is_none() && self.is_first_pod(cluster).unwrap_or(false),
-            unsupported: if history.accepted.is_none() {
-                self.without_restore(&cluster.spec)
-            } else {
-                Vec::new()
-            },
-            history,
-            carried: certificate::carried(own, map.as_ref()),
-            closed: is_new || cluster.annotations().contains_key(names::CLIENTS),
-            remains: own_map
-                .and_then(|map| map["metadata"]["annotations"].get(names::REPLACED).cloned()),
-            moves: noted.map(|note| moves::parse(note)).unwrap_or_default(),
-            live_set,
-        })
-    }
+pub(super) async fn read_stored<'a>(
+    observer: &Observer,
+    cluster: &'a RivvenCluster,
+) -> Result<Stored<'a>, ObserveError> {
+    let key = ClusterKey::of(cluster);
+    let found = read_stateful_set(observer, cluster, key).await?;
+    let live_set = found.as_deref().map(value).transpose()?;
+    let own = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
+    let stateful_set = found
+        .as_deref()
+        .filter(|_| own.is_some())
+        .map(pod::stateful_set);
+    let map = cached_cluster_object(observer, key, Object::ConfigMap)
+        .ok()
+        .flatten();
+    let own_map = map.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let is_new = !has_finalizer(cluster) && own.is_none() && own_map.is_none();
+    let history = own.map_or_else(
+        || history_from_config_map(observer, key, map.as_ref()),
+        History::of,
+    );
+    let noted = cluster.annotations().get(names::MOVES);
+    Ok(Stored {
+        cluster,
+        key,
+        stateful_set,
+        requested: history.requested(cluster),
+        is_first_pod: history.proven.is_none() && is_first_pod(observer, cluster).unwrap_or(false),
+        unsupported: if history.accepted.is_none() {
+            restore_unsupported(observer, &cluster.spec)
+        } else {
+            Vec::new()
+        },
+        history,
+        carried: certificate::carried(own, map.as_ref()),
+        closed: is_new || cluster.annotations().contains_key(names::CLIENTS),
+        remains: own_map
+            .and_then(|map| map["metadata"]["annotations"].get(names::REPLACED).cloned()),
+        moves: noted.map(|note| moves::parse(note)).unwrap_or_default(),
+        live_set,
+    })
+}
 
-    /// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound
-    /// to a rescued volume, but then the cluster has had a canary.
-    fn is_first_pod(&self, cluster: &RivvenCluster) -> Option<bool> {
-        let key = ClusterKey::of(cluster);
-        let claim = self
-            .caches
-            .claims
-            .get(key.namespace, &names::claim(key.name, 0))?;
-        let later = pod::time(&self.pod(key, 0)?.creation_timestamp()?)
-            - pod::time(&claim.creation_timestamp()?);
-        let has_run =
-            canary::recorded(cluster).created || cluster.annotations().contains_key(names::FORMED);
-        Some(later.num_seconds() <= 2 && !has_run)
-    }
+/// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound
+/// to a rescued volume, but then the cluster has had a canary.
+fn is_first_pod(observer: &Observer, cluster: &RivvenCluster) -> Option<bool> {
+    let key = ClusterKey::of(cluster);
+    let claim = observer
+        .caches
+        .claims
+        .get(key.namespace, &names::claim(key.name, 0))?;
+    let later = pod::time(&broker_pod(observer, key, 0)?.creation_timestamp()?)
+        - pod::time(&claim.creation_timestamp()?);
+    let has_run =
+        canary::recorded(cluster).created || cluster.annotations().contains_key(names::FORMED);
+    Some(later.num_seconds() <= 2 && !has_run)
+}
 
-    /// What stands in the way of a cluster that is to begin with a backup.
-    fn without_restore(&self, spec: &RivvenClusterSpec) -> Vec<String> {
-        if spec.restore_from.is_none() {
-            return Vec::new();
-        }
-        let image = self.backup_image.is_none() && !self.trusts;
-        let image = image.then(|| "restoreFrom: this operator does not know the image that writes volumes: start it with --backup-image, as its chart does".to_owned());
-        capabilities::without_restore(spec.release())
-            .into_iter()
-            .chain(image)
-            .collect()
+/// What stands in the way of a cluster that is to begin with a backup.
+fn restore_unsupported(observer: &Observer, spec: &RivvenClusterSpec) -> Vec<String> {
+    if spec.restore_from.is_none() {
+        return Vec::new();
     }
+    let image = observer.backup_image.is_none() && !observer.trusts;
+    let image = image.then(|| "restoreFrom: this operator does not know the image that writes volumes: start it with --backup-image, as its chart does".to_owned());
+    capabilities::without_restore(spec.release())
+        .into_iter()
+        .chain(image)
+        .collect()
+}
 
-    async fn stateful_set(
-        &self,
-        cluster: &RivvenCluster,
-        key: ClusterKey<'_>,
-    ) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
-        let name = names::stateful_set(key.name);
-        match self.caches.stateful_sets.get(key.namespace, &name) {
-            Some(cached) => Ok(Some(cached)),
-            // The finalizer is set before anything is created, so without it there is nothing to
-            // ask the API server for.
-            None if !has_finalizer(cluster) => Ok(None),
-            // The watch shows only objects with the operator's labels, and a foreign one need not
-            // have them.
-            None => Ok(self
-                .read::<StatefulSet>(key.namespace, &name)
-                .await?
-                .map(Arc::new)),
-        }
+async fn read_stateful_set(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    key: ClusterKey<'_>,
+) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
+    let name = names::stateful_set(key.name);
+    match observer.caches.stateful_sets.get(key.namespace, &name) {
+        Some(cached) => Ok(Some(cached)),
+        // The finalizer is set before anything is created, so without it there is nothing to
+        // ask the API server for.
+        None if !has_finalizer(cluster) => Ok(None),
+        // The watch shows only objects with the operator's labels, and a foreign one need not
+        // have them.
+        None => Ok(read_named::<StatefulSet>(observer, key.namespace, &name)
+            .await?
+            .map(Arc::new)),
     }
+}
 
-    /// The history while the StatefulSet is being replaced: the ConfigMap carries it too. Where no
-    /// volume is proven to be the cluster's, no broker ever ran, and no spec is in force.
-    fn outlived(&self, key: ClusterKey<'_>, map: Option<&Value>) -> History {
-        let claims = self
-            .caches
-            .claims
-            .select(key.namespace, |claim| pod::claim(claim, key.uid).ours);
-        match map.filter(|map| !is_foreign(map, key.uid)) {
-            Some(map) if !claims.is_empty() => History::of(map),
-            _ => History::default(),
-        }
+/// The history while the StatefulSet is being replaced: the ConfigMap carries it too. Where no
+/// volume is proven to be the cluster's, no broker ever ran, and no spec is in force.
+fn history_from_config_map(
+    observer: &Observer,
+    key: ClusterKey<'_>,
+    map: Option<&Value>,
+) -> History {
+    let claims = observer
+        .caches
+        .claims
+        .select(key.namespace, |claim| pod::claim(claim, key.uid).ours);
+    match map.filter(|map| !is_foreign(map, key.uid)) {
+        Some(map) if !claims.is_empty() => History::of(map),
+        _ => History::default(),
     }
 }
 

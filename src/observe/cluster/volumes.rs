@@ -8,111 +8,111 @@ use futures::future::join_all;
 use rivven_fsm::cluster as fsm;
 
 use super::admission::Chosen;
+use super::brokers::broker_pod;
 use super::stored::Stored;
+use crate::observe::live::unwatched_claim;
 use crate::observe::{ObserveError, Observer, kubelets};
 
-impl Observer {
-    /// Adds what the spec in force needs to know of brokers: also of those of which nothing exists
-    /// yet.
-    pub(super) async fn add_volumes(
-        &self,
-        stored: &Stored<'_>,
-        chosen: &Chosen,
-        brokers: &mut Vec<fsm::Broker>,
-        now: DateTime<Utc>,
-    ) -> Result<(), ObserveError> {
-        let spec = chosen.spec(stored);
-        complete(brokers, spec.replicas);
-        self.add_refusals(brokers, chosen.storage_bytes);
-        if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
-            self.find_claims(stored, brokers, spec.replicas).await?;
-        }
-        self.measure_volumes(stored, brokers, spec.auto_expand().is_some(), now)
-            .await;
-        Ok(())
+/// Adds what the spec in force needs to know of brokers: also of those of which nothing exists
+/// yet.
+pub(super) async fn add_volumes(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    chosen: &Chosen,
+    brokers: &mut Vec<fsm::Broker>,
+    now: DateTime<Utc>,
+) -> Result<(), ObserveError> {
+    let spec = chosen.spec(stored);
+    complete(brokers, spec.replicas);
+    add_rejections(observer, brokers, chosen.storage_bytes);
+    if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
+        find_claims(observer, stored, brokers, spec.replicas).await?;
     }
+    measure_volumes(observer, stored, brokers, spec.auto_expand().is_some(), now).await;
+    Ok(())
+}
 
-    /// What the API server refused or held back when it was asked for it last.
-    fn add_refusals(&self, brokers: &mut [fsm::Broker], storage_bytes: u64) {
+/// What the API server refused or held back when it was asked for it last.
+fn add_rejections(observer: &Observer, brokers: &mut [fsm::Broker], storage_bytes: u64) {
+    for claim in brokers
+        .iter_mut()
+        .filter_map(|broker| broker.claim.as_mut())
+    {
+        claim.refused = observer.refusals.of(
+            &claim.uid,
+            fsm::storage::desired_request(claim, storage_bytes),
+        );
+    }
+    for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
+        pod.held = observer.refusals.held(&pod.uid);
+    }
+}
+
+/// A StatefulSet takes any claim of the name that it needs. So the claims of brokers that are
+/// yet to start are looked for, also where no watch shows them.
+async fn find_claims(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    brokers: &mut [fsm::Broker],
+    replicas: u32,
+) -> Result<(), ObserveError> {
+    let started = stored.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
+    for broker in brokers
+        .iter_mut()
+        .filter(is_to_start)
+        .filter(|broker| broker.claim.is_none())
+    {
+        broker.claim = unwatched_claim(observer, stored.key, broker.ordinal).await?;
+    }
+    Ok(())
+}
+
+/// How full the volumes are, where the operator may ask the kubelets. `needed`: volumes are to
+/// grow by themselves.
+async fn measure_volumes(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    brokers: &mut [fsm::Broker],
+    needed: bool,
+    now: DateTime<Utc>,
+) {
+    let Some(kubelets) = &observer.kubelets else {
+        let why =
+            "the operator may not ask the kubelets: volumeFigures.enabled of its chart is false";
         for claim in brokers
             .iter_mut()
             .filter_map(|broker| broker.claim.as_mut())
+            .filter(|_| needed)
         {
-            claim.refused = self.refusals.of(
-                &claim.uid,
-                fsm::storage::desired_request(claim, storage_bytes),
-            );
+            claim.usage = fsm::Usage::Unknown {
+                why: why.to_owned(),
+            };
         }
-        for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
-            pod.held = self.refusals.held(&pod.uid);
+        return;
+    };
+    join_all(brokers.iter_mut().map(|broker| async {
+        let pod = broker_pod(observer, stored.key, broker.ordinal);
+        if let Some(claim) = broker.claim.as_mut().filter(|claim| claim.bound) {
+            claim.usage = kubelets.usage(&claim.name, pod.as_deref(), now).await;
         }
-    }
+    }))
+    .await;
+}
 
-    /// A StatefulSet takes any claim of the name that it needs. So the claims of brokers that are
-    /// yet to start are looked for, also where no watch shows them.
-    async fn find_claims(
-        &self,
-        stored: &Stored<'_>,
-        brokers: &mut [fsm::Broker],
-        replicas: u32,
-    ) -> Result<(), ObserveError> {
-        let started = stored.stateful_set.as_ref().map_or(0, |set| set.replicas);
-        let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
-        for broker in brokers
-            .iter_mut()
-            .filter(is_to_start)
-            .filter(|broker| broker.claim.is_none())
-        {
-            broker.claim = self.unwatched_claim(stored.key, broker.ordinal).await?;
-        }
-        Ok(())
-    }
-
-    /// How full the volumes are, where the operator may ask the kubelets. `needed`: volumes are to
-    /// grow by themselves.
-    async fn measure_volumes(
-        &self,
-        stored: &Stored<'_>,
-        brokers: &mut [fsm::Broker],
-        needed: bool,
-        now: DateTime<Utc>,
-    ) {
-        let Some(kubelets) = &self.kubelets else {
-            let why = "the operator may not ask the kubelets: volumeFigures.enabled of its chart is false";
-            for claim in brokers
-                .iter_mut()
-                .filter_map(|broker| broker.claim.as_mut())
-                .filter(|_| needed)
-            {
-                claim.usage = fsm::Usage::Unknown {
-                    why: why.to_owned(),
-                };
-            }
-            return;
-        };
-        join_all(brokers.iter_mut().map(|broker| async {
-            let pod = self.pod(stored.key, broker.ordinal);
-            if let Some(claim) = broker.claim.as_mut().filter(|claim| claim.bound) {
-                claim.usage = kubelets.usage(&claim.name, pod.as_deref(), now).await;
-            }
-        }))
-        .await;
-    }
-
-    /// How soon a cluster is to be looked at again although nothing changed: no watch tells that a
-    /// disk fills, or why a pod is not made.
-    pub fn looks_again_in(&self, observed: &fsm::Observation) -> Option<Duration> {
-        let runs = observed.brokers.iter().any(|broker| broker.pod.is_some());
-        let measured = self
-            .kubelets
-            .is_some()
-            .then_some(kubelets::EVERY)
-            .filter(|_| runs);
-        measured
-            .into_iter()
-            .chain(self.missed.looks_again_in(observed))
-            .min()
-    }
+/// How soon a cluster is to be looked at again although nothing changed: no watch tells that a
+/// disk fills, or why a pod is not made.
+pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) -> Option<Duration> {
+    let runs = observed.brokers.iter().any(|broker| broker.pod.is_some());
+    let measured = observer
+        .kubelets
+        .is_some()
+        .then_some(kubelets::EVERY)
+        .filter(|_| runs);
+    measured
+        .into_iter()
+        .chain(observer.missed.looks_again_in(observed))
+        .min()
 }
 
 /// Every broker that should exist, and every one of which a pod or a claim does.

@@ -8,71 +8,69 @@ use rivven_fsm::{Cause, Reason};
 use tokio::task::yield_now;
 
 use super::secrets::Secrets;
-use super::topics::{asked, check_name, missing_topics, read_by, rules};
+use super::topics::{asked, check_name, managed_topics, missing_topics, read_by, rules};
 use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::observe::Observer;
 use crate::render::connect::translate::{self, Translated};
 
-impl Observer {
-    /// The connectors that can run, as the worker takes them. The view is told why the others
-    /// cannot, which topics are read, and which are to be made.
-    pub(super) async fn runnable(
-        &self,
-        connect: &RivvenConnect,
-        (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
-        secrets: &Secrets,
-        view: &mut ConnectView,
-    ) -> BTreeMap<Connector, Translated> {
-        let observation = &mut view.observation;
-        let promised = self.promised(connect);
-        let refused_topics = match &observation.cluster {
-            Cluster::Ready { uid, .. } => self.refusals.topics(uid),
-            _ => BTreeMap::new(),
-        };
-        let asked = asked(connect);
-        let rules = rules(
-            connect,
-            &observation.cluster,
-            topics,
-            &promised,
-            &asked,
-            &refused_topics,
-        );
-        let completed = |id: &Connector| {
-            observation
-                .requested
-                .connectors
-                .iter()
-                .any(|w| w.completed && w.id == *id)
-        };
-        let (translated, refused) = translated(
-            connect,
-            (&rules, matched),
-            secrets,
-            completed,
-            &mut view.reads,
-        )
-        .await;
-        let runs = |id: &Connector| translated.contains_key(id);
-        let waits = |id: &Connector| {
-            refused
-                .get(id)
-                .is_some_and(|refusal| refusal.reason == Reason::BrokerRefused)
-        };
-        let again = missing_topics(connect, &rules, waits).into_iter();
-        observation.topics = Topics::Known {
-            missing: missing_topics(connect, &rules, runs),
-            again: again
-                .filter(|topic| rules.refused.get(topic).is_some_and(|said| said.retry))
-                .collect(),
-        };
-        for wanted in &mut observation.requested.connectors {
-            wanted.refusal = refused.get(&wanted.id).cloned();
-        }
-        translated
+/// The connectors that can run, as the worker takes them. The view is told why the others
+/// cannot, which topics are read, and which are to be made.
+pub(super) async fn translate_connectors(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
+    secrets: &Secrets,
+    view: &mut ConnectView,
+) -> BTreeMap<Connector, Translated> {
+    let observation = &mut view.observation;
+    let promised = managed_topics(observer, connect);
+    let refused_topics = match &observation.cluster {
+        Cluster::Ready { uid, .. } => observer.refusals.topics(uid),
+        _ => BTreeMap::new(),
+    };
+    let asked = asked(connect);
+    let rules = rules(
+        connect,
+        &observation.cluster,
+        topics,
+        &promised,
+        &asked,
+        &refused_topics,
+    );
+    let completed = |id: &Connector| {
+        observation
+            .requested
+            .connectors
+            .iter()
+            .any(|w| w.completed && w.id == *id)
+    };
+    let (translated, refused) = translated(
+        connect,
+        (&rules, matched),
+        secrets,
+        completed,
+        &mut view.reads,
+    )
+    .await;
+    let runs = |id: &Connector| translated.contains_key(id);
+    let waits = |id: &Connector| {
+        refused
+            .get(id)
+            .is_some_and(|refusal| refusal.reason == Reason::BrokerRefused)
+    };
+    let again = missing_topics(connect, &rules, waits).into_iter();
+    observation.topics = Topics::Known {
+        missing: missing_topics(connect, &rules, runs),
+        again: again
+            .filter(|topic| rules.refused.get(topic).is_some_and(|said| said.retry))
+            .collect(),
+    };
+    for wanted in &mut observation.requested.connectors {
+        wanted.refusal = refused.get(&wanted.id).cloned();
     }
+    translated
 }
 
 /// Each enabled connector that has not completed as the worker takes it, or why it is not run.

@@ -7,11 +7,12 @@ use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::{self as fsm, Object};
 use serde_json::Value;
 
+use super::secrets::compare_worker_secret;
 use super::view::ConnectView;
 use crate::names;
 use crate::observe::compare::{DESIRED_HASH, hash};
 use crate::observe::key::ConnectKey;
-use crate::observe::live::{ownership, value};
+use crate::observe::live::{compare_object, ownership, value};
 use crate::observe::read_cache::Key;
 use crate::observe::{ObserveError, Observer};
 
@@ -33,149 +34,163 @@ pub(super) enum Monitor {
     Exists(Option<Value>),
 }
 
-impl Observer {
-    /// Compares the desired objects with the live ones.
-    pub(super) async fn compare_connect(
-        &self,
-        connect: ConnectKey<'_>,
-        reading: Reading,
-        view: &mut ConnectView,
-    ) -> Result<(), ObserveError> {
-        for (object, desired) in &view.desired {
-            tokio::task::yield_now().await;
-            let found = match object {
-                Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
-                    view.live.get(object).cloned()
-                }
-                Object::Service | Object::Worker(_) => {
-                    self.live_object(connect, *object, reading).await?
-                }
-            };
-            let presence = match object {
-                Object::Secret(index) => self.compare_worker_secret(
-                    connect,
-                    *index,
-                    desired,
-                    found.as_ref(),
-                    view.secrets.get(index),
-                ),
-                // One that was seen a while ago and was as wanted.
-                Object::ServiceMonitor
-                    if found.is_none()
-                        && self.read_cache.get::<()>(&monitor_key(connect)).is_some() =>
-                {
-                    Presence::Current
-                }
-                Object::Worker(index) if fsm::is_job(*index) => {
-                    job_presence(desired, found.as_ref(), connect.uid)
-                }
-                _ => self.presence(desired, found.as_ref(), connect.uid),
-            };
-            if *object == Object::ServiceMonitor && presence == Presence::Current {
-                self.read_cache.insert(monitor_key(connect), (), 0);
-            }
-            if let Some(found) = found {
-                view.live.insert(*object, found);
-            }
-            view.observation.objects.push((*object, presence));
-        }
-        Ok(())
-    }
-
-    /// The `ServiceMonitor`. Its kind is not Kubernetes' own, so it is not watched, and may not be
-    /// installed.
-    pub(super) async fn monitor(&self, connect: ConnectKey<'_>) -> Result<Monitor, ObserveError> {
-        if self.read_cache.get::<()>(&monitor_key(connect)).is_some() {
-            return Ok(Monitor::Exists(None));
-        }
-        let (object, name) = (Object::ServiceMonitor, names::connect(connect.name));
-        match self.api_of(connect.namespace, object).get(&name).await {
-            Ok(found) => Ok(Monitor::Exists(Some(value(&found)?))),
-            // Where the kind is known, the answer names the object that is missing.
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                let names_it = status
-                    .details
-                    .as_ref()
-                    .is_some_and(|details| !details.name.is_empty());
-                Ok(if names_it {
-                    Monitor::Missing
-                } else {
-                    Monitor::NoSuchKind
-                })
-            }
-            Err(error) => Err(ObserveError::reading(
-                object.kind(),
-                connect.namespace,
-                &name,
-            )(error)),
-        }
-    }
-
-    /// One object of a connect: from the cache or, as the watches show only objects with the
-    /// operator's labels and a foreign one need not have them, from the API server.
-    pub(super) async fn live_object(
-        &self,
-        connect: ConnectKey<'_>,
-        object: Object,
-        reading: Reading,
-    ) -> Result<Option<Value>, ObserveError> {
-        let (caches, namespace, name) = (
-            &self.caches,
-            connect.namespace,
-            object_name(connect.name, object),
-        );
+/// Compares the desired objects with the live ones.
+pub(super) async fn compare_connect(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    reading: Reading,
+    view: &mut ConnectView,
+) -> Result<(), ObserveError> {
+    for (object, desired) in &view.desired {
+        tokio::task::yield_now().await;
         let found = match object {
-            _ if reading == Reading::Newest => None,
-            Object::ConfigMap => caches
-                .config_maps
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::Service => caches
-                .services
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::Worker(index) if fsm::is_job(index) => caches
-                .jobs
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::Worker(_) => caches
-                .deployments
-                .get(namespace, &name)
-                .map(|found| value(found.as_ref())),
-            Object::Secret(_) | Object::ServiceMonitor => None,
+            Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
+                view.live.get(object).cloned()
+            }
+            Object::Service | Object::Worker(_) => {
+                live_object(observer, connect, *object, reading).await?
+            }
         };
-        match found {
-            Some(found) => found.map(Some),
-            None => self.read_object(connect, object).await,
+        let presence = match object {
+            Object::Secret(index) => compare_worker_secret(
+                observer,
+                connect,
+                *index,
+                desired,
+                found.as_ref(),
+                view.secrets.get(index),
+            ),
+            // One that was seen a while ago and was as wanted.
+            Object::ServiceMonitor
+                if found.is_none()
+                    && observer
+                        .read_cache
+                        .get::<()>(&monitor_key(connect))
+                        .is_some() =>
+            {
+                Presence::Current
+            }
+            Object::Worker(index) if fsm::is_job(*index) => {
+                job_presence(desired, found.as_ref(), connect.uid)
+            }
+            _ => compare_object(observer, desired, found.as_ref(), connect.uid),
+        };
+        if *object == Object::ServiceMonitor && presence == Presence::Current {
+            observer.read_cache.insert(monitor_key(connect), (), 0);
         }
+        if let Some(found) = found {
+            view.live.insert(*object, found);
+        }
+        view.observation.objects.push((*object, presence));
     }
+    Ok(())
+}
 
-    /// The same from the API server.
-    pub(super) async fn read_object(
-        &self,
-        connect: ConnectKey<'_>,
-        object: Object,
-    ) -> Result<Option<Value>, ObserveError> {
-        let name = object_name(connect.name, object);
-        let found = self.api_of(connect.namespace, object).get_opt(&name).await;
-        let found = found.map_err(ObserveError::reading(
+/// The `ServiceMonitor`. Its kind is not Kubernetes' own, so it is not watched, and may not be
+/// installed.
+pub(super) async fn read_monitor(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+) -> Result<Monitor, ObserveError> {
+    if observer
+        .read_cache
+        .get::<()>(&monitor_key(connect))
+        .is_some()
+    {
+        return Ok(Monitor::Exists(None));
+    }
+    let (object, name) = (Object::ServiceMonitor, names::connect(connect.name));
+    match dynamic_api(observer, connect.namespace, object)
+        .get(&name)
+        .await
+    {
+        Ok(found) => Ok(Monitor::Exists(Some(value(&found)?))),
+        // Where the kind is known, the answer names the object that is missing.
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            let names_it = status
+                .details
+                .as_ref()
+                .is_some_and(|details| !details.name.is_empty());
+            Ok(if names_it {
+                Monitor::Missing
+            } else {
+                Monitor::NoSuchKind
+            })
+        }
+        Err(error) => Err(ObserveError::reading(
             object.kind(),
             connect.namespace,
             &name,
-        ))?;
-        found.map(|found| value(&found)).transpose()
+        )(error)),
     }
+}
 
-    fn api_of(&self, namespace: &str, object: Object) -> Api<DynamicObject> {
-        let (group, version) = match object {
-            Object::Worker(index) if fsm::is_job(index) => ("batch", "v1"),
-            Object::Worker(_) => ("apps", "v1"),
-            Object::ServiceMonitor => ("monitoring.coreos.com", "v1"),
-            Object::Secret(_) | Object::ConfigMap | Object::Service => ("", "v1"),
-        };
-        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, object.kind()));
-        Api::namespaced_with(self.client.clone(), namespace, &resource)
+/// One object of a connect: from the cache or, as the watches show only objects with the
+/// operator's labels and a foreign one need not have them, from the API server.
+pub(super) async fn live_object(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    object: Object,
+    reading: Reading,
+) -> Result<Option<Value>, ObserveError> {
+    let (caches, namespace, name) = (
+        &observer.caches,
+        connect.namespace,
+        object_name(connect.name, object),
+    );
+    let found = match object {
+        _ if reading == Reading::Newest => None,
+        Object::ConfigMap => caches
+            .config_maps
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::Service => caches
+            .services
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::Worker(index) if fsm::is_job(index) => caches
+            .jobs
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::Worker(_) => caches
+            .deployments
+            .get(namespace, &name)
+            .map(|found| value(found.as_ref())),
+        Object::Secret(_) | Object::ServiceMonitor => None,
+    };
+    match found {
+        Some(found) => found.map(Some),
+        None => read_object(observer, connect, object).await,
     }
+}
+
+/// The same from the API server.
+pub(super) async fn read_object(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    object: Object,
+) -> Result<Option<Value>, ObserveError> {
+    let name = object_name(connect.name, object);
+    let found = dynamic_api(observer, connect.namespace, object)
+        .get_opt(&name)
+        .await;
+    let found = found.map_err(ObserveError::reading(
+        object.kind(),
+        connect.namespace,
+        &name,
+    ))?;
+    found.map(|found| value(&found)).transpose()
+}
+
+fn dynamic_api(observer: &Observer, namespace: &str, object: Object) -> Api<DynamicObject> {
+    let (group, version) = match object {
+        Object::Worker(index) if fsm::is_job(index) => ("batch", "v1"),
+        Object::Worker(_) => ("apps", "v1"),
+        Object::ServiceMonitor => ("monitoring.coreos.com", "v1"),
+        Object::Secret(_) | Object::ConfigMap | Object::Service => ("", "v1"),
+    };
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, object.kind()));
+    Api::namespaced_with(observer.client.clone(), namespace, &resource)
 }
 
 /// What an observer remembers the `ServiceMonitor` by.

@@ -15,10 +15,10 @@ use super::view::{ConnectView, WorkerSecret};
 use crate::api::RivvenConnect;
 use crate::names;
 use crate::observe::key::ConnectKey;
-use crate::observe::live::{is_foreign, ownership, presence, value};
+use crate::observe::live::{compare_object, is_foreign, ownership, presence, value};
 use crate::observe::permits::Permit;
 use crate::observe::read_cache::{Key, OVERHEAD, memory_of};
-use crate::observe::{ObserveError, Observer, redact};
+use crate::observe::{ObserveError, Observer, read_named, redact};
 use crate::render::connect::translate::SecretData;
 use crate::render::connect::{self as render, File};
 
@@ -70,221 +70,223 @@ impl Size {
     }
 }
 
-impl Observer {
-    /// Which keys the Secret with the certificates has. `None`: TLS is not asked for, or there is
-    /// none.
-    pub(super) async fn certificates(
-        &self,
-        connect: &RivvenConnect,
-        prerequisites: &mut Vec<Prerequisite>,
-    ) -> Result<Option<BTreeSet<String>>, ObserveError> {
-        let tls = &connect.spec.tls;
-        let Some(name) = tls.cert_secret_name.as_ref().filter(|_| tls.enabled) else {
-            return Ok(None);
+/// Which keys the Secret with the certificates has. `None`: TLS is not asked for, or there is
+/// none.
+pub(super) async fn tls_secret_keys(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    prerequisites: &mut Vec<Prerequisite>,
+) -> Result<Option<BTreeSet<String>>, ObserveError> {
+    let tls = &connect.spec.tls;
+    let Some(name) = tls.cert_secret_name.as_ref().filter(|_| tls.enabled) else {
+        return Ok(None);
+    };
+    let secret = secret_data(observer, ConnectKey::of(connect).namespace, name).await?;
+    prerequisites.push(Prerequisite {
+        what: format!("Secret {name}"),
+        present: Some(secret.is_some()),
+    });
+    Ok(secret.map(|data| data.keys().cloned().collect()))
+}
+
+/// The Secrets that the enabled connectors name. `None`: there is none of the name. If they hold
+/// too much, the rest is not read, and `problems` has one more. The caller holds `permit` while it
+/// holds large ones.
+pub(super) async fn connector_secrets(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    problems: &mut Vec<String>,
+    permit: &mut Option<Permit>,
+) -> Result<Secrets, ObserveError> {
+    let namespace = ConnectKey::of(connect).namespace;
+    let sources = connect
+        .spec
+        .sources
+        .iter()
+        .filter(|s| s.enabled)
+        .filter_map(|s| s.config_secret_ref.as_ref());
+    let sinks = connect
+        .spec
+        .sinks
+        .iter()
+        .filter(|s| s.enabled)
+        .filter_map(|s| s.config_secret_ref.as_ref());
+    let mut uses = BTreeMap::<&String, usize>::new();
+    for name in sources.chain(sinks) {
+        *uses.entry(name).or_default() += 1;
+    }
+    let (mut secrets, mut size) = (Secrets::new(), Size::default());
+    for (name, connectors) in uses {
+        let mut secret = secret_data(observer, namespace, name).await?;
+        if let Some(data) = &secret {
+            size.add(data, connectors);
+        }
+        if let Some(problem) = size.problem() {
+            problems.push(problem);
+            break;
+        }
+        if size.copies > LARGE && permit.is_none() {
+            // Many connects may wait here, and none may hold a large Secret meanwhile.
+            drop(secret);
+            *permit = Some(observer.large_secrets.acquire(namespace).await);
+            secret = secret_data(observer, namespace, name).await?;
+        }
+        secrets.insert(name.clone(), secret);
+    }
+    Ok(secrets)
+}
+
+/// The content of a Secret. The Secret is read again after a while, so that a change of it is
+/// seen.
+async fn secret_data(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Arc<SecretData>>, ObserveError> {
+    let key = Key::shared(namespace, format!("data of {name}"));
+    if let Some(data) = observer.read_cache.get(&key) {
+        return Ok(Some(data));
+    }
+    // The size is not known before the Secret is in memory.
+    let _reading = observer.secret_reads.acquire(namespace).await;
+    let Some(secret) = read_named::<Secret>(observer, namespace, name).await? else {
+        return Ok(None);
+    };
+    let data: SecretData = secret
+        .data
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(key, value)| (key, value.0))
+        .collect();
+    let data = Arc::new(data);
+    let bytes = data
+        .iter()
+        .map(|(key, value)| key.len() + value.len() + OVERHEAD);
+    observer
+        .read_cache
+        .insert(key, Arc::clone(&data), bytes.sum());
+    Ok(Some(data))
+}
+
+/// Adds the workers' own Secrets to the view, and gives the salted hash of what each is to
+/// hold.
+pub(super) async fn worker_secrets(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    files: &BTreeMap<u32, File>,
+    view: &mut ConnectView,
+) -> Result<BTreeMap<u32, String>, ObserveError> {
+    let mut hashes = BTreeMap::new();
+    for (index, file) in files.iter().filter(|(_, file)| !file.variables.is_empty()) {
+        yield_now().await;
+        let found = worker_secret(observer, connect, *index, &file.variables).await?;
+        let salt = found
+            .as_ref()
+            .filter(|live| !is_foreign(live, connect.uid))
+            .and_then(salt);
+        if let Some(salt) = &salt {
+            hashes.insert(*index, render::secret_hash(salt, &file.variables));
+        }
+        if let Some(found) = found {
+            view.live.insert(Object::Secret(*index), found);
+        }
+        view.secrets.insert(
+            *index,
+            WorkerSecret {
+                variables: file.variables.clone(),
+                salt,
+            },
+        );
+    }
+    Ok(hashes)
+}
+
+/// The workers that need no variables any more and whose Secret, which is `noted` as made,
+/// still holds some. Such Secrets are emptied: deleting them would need a right over every
+/// Secret.
+pub(super) async fn emptied_secrets(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    files: &BTreeMap<u32, File>,
+    noted: &BTreeSet<Object>,
+    view: &mut ConnectView,
+) -> Result<BTreeSet<u32>, ObserveError> {
+    let (none, mut emptied) = (BTreeMap::new(), BTreeSet::new());
+    for object in noted {
+        let Object::Secret(index) = *object else {
+            continue;
         };
-        let secret = self
-            .data_of(ConnectKey::of(connect).namespace, name)
-            .await?;
-        prerequisites.push(Prerequisite {
-            what: format!("Secret {name}"),
-            present: Some(secret.is_some()),
-        });
-        Ok(secret.map(|data| data.keys().cloned().collect()))
-    }
-
-    /// The Secrets that the enabled connectors name. `None`: there is none of the name. If they hold
-    /// too much, the rest is not read, and `problems` has one more. The caller holds `permit` while it
-    /// holds large ones.
-    pub(super) async fn secrets_of(
-        &self,
-        connect: &RivvenConnect,
-        problems: &mut Vec<String>,
-        permit: &mut Option<Permit>,
-    ) -> Result<Secrets, ObserveError> {
-        let namespace = ConnectKey::of(connect).namespace;
-        let sources = connect
-            .spec
-            .sources
-            .iter()
-            .filter(|s| s.enabled)
-            .filter_map(|s| s.config_secret_ref.as_ref());
-        let sinks = connect
-            .spec
-            .sinks
-            .iter()
-            .filter(|s| s.enabled)
-            .filter_map(|s| s.config_secret_ref.as_ref());
-        let mut uses = BTreeMap::<&String, usize>::new();
-        for name in sources.chain(sinks) {
-            *uses.entry(name).or_default() += 1;
-        }
-        let (mut secrets, mut size) = (Secrets::new(), Size::default());
-        for (name, connectors) in uses {
-            let mut secret = self.data_of(namespace, name).await?;
-            if let Some(data) = &secret {
-                size.add(data, connectors);
-            }
-            if let Some(problem) = size.problem() {
-                problems.push(problem);
-                break;
-            }
-            if size.copies > LARGE && permit.is_none() {
-                // Many connects may wait here, and none may hold a large Secret meanwhile.
-                drop(secret);
-                *permit = Some(self.large_secrets.acquire(namespace).await);
-                secret = self.data_of(namespace, name).await?;
-            }
-            secrets.insert(name.clone(), secret);
-        }
-        Ok(secrets)
-    }
-
-    /// The content of a Secret. The Secret is read again after a while, so that a change of it is
-    /// seen.
-    async fn data_of(
-        &self,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Arc<SecretData>>, ObserveError> {
-        let key = Key::shared(namespace, format!("data of {name}"));
-        if let Some(data) = self.read_cache.get(&key) {
-            return Ok(Some(data));
-        }
-        // The size is not known before the Secret is in memory.
-        let _reading = self.secret_reads.acquire(namespace).await;
-        let Some(secret) = self.read::<Secret>(namespace, name).await? else {
-            return Ok(None);
-        };
-        let data: SecretData = secret
-            .data
-            .unwrap_or_default()
-            .into_iter()
-            .map(|(key, value)| (key, value.0))
-            .collect();
-        let data = Arc::new(data);
-        let bytes = data
-            .iter()
-            .map(|(key, value)| key.len() + value.len() + OVERHEAD);
-        self.read_cache.insert(key, Arc::clone(&data), bytes.sum());
-        Ok(Some(data))
-    }
-
-    /// Adds the workers' own Secrets to the view, and gives the salted hash of what each is to
-    /// hold.
-    pub(super) async fn worker_secrets(
-        &self,
-        connect: ConnectKey<'_>,
-        files: &BTreeMap<u32, File>,
-        view: &mut ConnectView,
-    ) -> Result<BTreeMap<u32, String>, ObserveError> {
-        let mut hashes = BTreeMap::new();
-        for (index, file) in files.iter().filter(|(_, file)| !file.variables.is_empty()) {
-            yield_now().await;
-            let found = self.worker_secret(connect, *index, &file.variables).await?;
-            let salt = found
-                .as_ref()
-                .filter(|live| !is_foreign(live, connect.uid))
-                .and_then(salt);
-            if let Some(salt) = &salt {
-                hashes.insert(*index, render::secret_hash(salt, &file.variables));
-            }
-            if let Some(found) = found {
-                view.live.insert(Object::Secret(*index), found);
-            }
-            view.secrets.insert(
-                *index,
-                WorkerSecret {
-                    variables: file.variables.clone(),
-                    salt,
-                },
-            );
-        }
-        Ok(hashes)
-    }
-
-    /// The workers that need no variables any more and whose Secret, which is `noted` as made,
-    /// still holds some. Such Secrets are emptied: deleting them would need a right over every
-    /// Secret.
-    pub(super) async fn emptied_secrets(
-        &self,
-        connect: ConnectKey<'_>,
-        files: &BTreeMap<u32, File>,
-        noted: &BTreeSet<Object>,
-        view: &mut ConnectView,
-    ) -> Result<BTreeSet<u32>, ObserveError> {
-        let (none, mut emptied) = (BTreeMap::new(), BTreeSet::new());
-        for object in noted {
-            let Object::Secret(index) = *object else {
-                continue;
-            };
-            if files
-                .get(&index)
-                .is_some_and(|file| !file.variables.is_empty())
-            {
-                continue;
-            }
-            let Some(live) = self.worker_secret(connect, index, &none).await? else {
-                continue;
-            };
-            let wanted = WorkerSecret {
-                variables: BTreeMap::new(),
-                salt: salt(&live),
-            };
-            if secret_presence(Some(&live), Some(&wanted), connect.uid) == Presence::Drifted {
-                view.secrets.insert(index, wanted);
-                view.live.insert(*object, live);
-                emptied.insert(index);
-            }
-        }
-        Ok(emptied)
-    }
-
-    /// A worker's Secret. One that was seen to be as wanted is not read again for a while.
-    pub(super) async fn worker_secret(
-        &self,
-        connect: ConnectKey<'_>,
-        index: u32,
-        variables: &BTreeMap<String, String>,
-    ) -> Result<Option<Value>, ObserveError> {
-        let key = worker_key(connect, index);
-        if let Some(live) = self.read_cache.get::<Arc<Value>>(&key)
-            && data(&live).is_some_and(|data| holds(&data, variables))
+        if files
+            .get(&index)
+            .is_some_and(|file| !file.variables.is_empty())
         {
-            return Ok(Some(live.as_ref().clone()));
+            continue;
         }
-        let secret = self
-            .read::<Secret>(connect.namespace, &names::worker(connect.name, index))
-            .await?;
-        let Some(live) = secret.as_ref().map(value).transpose()? else {
-            return Ok(None);
+        let Some(live) = worker_secret(observer, connect, index, &none).await? else {
+            continue;
         };
-        let is_ours = ownership(&live, connect.uid) == Presence::Current;
-        if is_ours && data(&live).is_some_and(|data| holds(&data, variables)) {
-            self.read_cache
-                .insert(key, Arc::new(live.clone()), memory_of(&live));
+        let wanted = WorkerSecret {
+            variables: BTreeMap::new(),
+            salt: salt(&live),
+        };
+        if secret_presence(Some(&live), Some(&wanted), connect.uid) == Presence::Drifted {
+            view.secrets.insert(index, wanted);
+            view.live.insert(*object, live);
+            emptied.insert(index);
         }
-        Ok(Some(live))
     }
+    Ok(emptied)
+}
 
-    /// A Secret that holds what it should may still have the metadata of an earlier spec.
-    pub(super) fn compare_worker_secret(
-        &self,
-        connect: ConnectKey<'_>,
-        index: u32,
-        desired: &Value,
-        live: Option<&Value>,
-        wanted: Option<&WorkerSecret>,
-    ) -> Presence {
-        let presence = match secret_presence(live, wanted, connect.uid) {
-            Presence::Current => self.presence(desired, live, connect.uid),
-            other => other,
-        };
-        if presence != Presence::Current {
-            // It is about to be written, and what is remembered of it will be outdated.
-            self.read_cache.remove(&worker_key(connect, index));
-        }
-        presence
+/// A worker's Secret. One that was seen to be as wanted is not read again for a while.
+pub(super) async fn worker_secret(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    index: u32,
+    variables: &BTreeMap<String, String>,
+) -> Result<Option<Value>, ObserveError> {
+    let key = worker_key(connect, index);
+    if let Some(live) = observer.read_cache.get::<Arc<Value>>(&key)
+        && data(&live).is_some_and(|data| holds(&data, variables))
+    {
+        return Ok(Some(live.as_ref().clone()));
     }
+    let secret = read_named::<Secret>(
+        observer,
+        connect.namespace,
+        &names::worker(connect.name, index),
+    )
+    .await?;
+    let Some(live) = secret.as_ref().map(value).transpose()? else {
+        return Ok(None);
+    };
+    let is_ours = ownership(&live, connect.uid) == Presence::Current;
+    if is_ours && data(&live).is_some_and(|data| holds(&data, variables)) {
+        observer
+            .read_cache
+            .insert(key, Arc::new(live.clone()), memory_of(&live));
+    }
+    Ok(Some(live))
+}
+
+/// A Secret that holds what it should may still have the metadata of an earlier spec.
+pub(super) fn compare_worker_secret(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    index: u32,
+    desired: &Value,
+    live: Option<&Value>,
+    wanted: Option<&WorkerSecret>,
+) -> Presence {
+    let presence = match secret_presence(live, wanted, connect.uid) {
+        Presence::Current => compare_object(observer, desired, live, connect.uid),
+        other => other,
+    };
+    if presence != Presence::Current {
+        // It is about to be written, and what is remembered of it will be outdated.
+        observer.read_cache.remove(&worker_key(connect, index));
+    }
+    presence
 }
 
 /// What an observer remembers the Secret of a worker by.

@@ -13,103 +13,111 @@ use crate::api::{RivvenConnect, RivvenTopic};
 use crate::broker::topic_config;
 use crate::observe::caches::progress::place;
 use crate::observe::key::{ClusterKey, ConnectKey};
+use crate::observe::live::read_auth_secret;
+use crate::observe::topic::{admin_broker, may_refer, unreadable_scopes};
 use crate::observe::{Observer, canary};
 
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
 
-impl Observer {
-    /// The names of all topics, as the broker that leads tells them, or any that runs.
-    pub(super) async fn topics_of(&self, connect: &RivvenConnect, view: &mut ConnectView) -> Names {
-        let Cluster::Ready {
-            uid,
-            replicates,
-            brokers,
-            ..
-        } = &view.observation.cluster
-        else {
-            return Err("the cluster is not Ready".to_owned());
-        };
-        let (home, name) = connect
-            .spec
-            .cluster_ref
-            .target(ConnectKey::of(connect).namespace);
-        let cluster = ClusterKey {
-            namespace: home,
-            name,
-            uid,
-        };
-        let keys = self.auth_secret(cluster).await.keys;
-        view.broker = self.broker_of(cluster, *brokers, keys.as_ref()).await;
-        view.token = keys.map(|keys| keys.token);
-        let Some((address, incarnation)) = &view.broker else {
-            return Err("no broker runs".to_owned());
-        };
-        if let Some(why) = canary::obstacle(self, home, name).await {
-            return Err(why);
-        }
-        let listing = self
-            .brokers
-            .topics(address, incarnation, *replicates, view.token.as_ref())
-            .await;
-        listing
-            .map(|listing| listing.names())
-            .map_err(|error| error.to_string())
+/// The names of all topics, as the broker that leads tells them, or any that runs.
+pub(super) async fn list_topics(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    view: &mut ConnectView,
+) -> Names {
+    let Cluster::Ready {
+        uid,
+        replicates,
+        brokers,
+        ..
+    } = &view.observation.cluster
+    else {
+        return Err("the cluster is not Ready".to_owned());
+    };
+    let (home, name) = connect
+        .spec
+        .cluster_ref
+        .target(ConnectKey::of(connect).namespace);
+    let cluster = ClusterKey {
+        namespace: home,
+        name,
+        uid,
+    };
+    let keys = read_auth_secret(observer, cluster).await.keys;
+    view.broker = admin_broker(observer, cluster, *brokers, keys.as_ref()).await;
+    view.token = keys.map(|keys| keys.token);
+    let Some((address, incarnation)) = &view.broker else {
+        return Err("no broker runs".to_owned());
+    };
+    if let Some(why) = canary::obstacle(observer, home, name).await {
+        return Err(why);
     }
+    let listing = observer
+        .brokers
+        .topics(address, incarnation, *replicates, view.token.as_ref())
+        .await;
+    listing
+        .map(|listing| listing.names())
+        .map_err(|error| error.to_string())
+}
 
-    /// The topics of this connect that a `RivvenTopic` is about, which is there to make them, and
-    /// may; or that one may be about, where it cannot be read.
-    pub(super) fn promised(&self, connect: &RivvenConnect) -> BTreeMap<String, String> {
-        let (home, cluster) = connect
-            .spec
-            .cluster_ref
-            .target(ConnectKey::of(connect).namespace);
-        let is_to_make = |(namespace, name): &(String, String)| {
-            let found = self
-                .caches
-                .topics
-                .get(namespace, name)
-                .and_then(|found| found.at_least_outline());
-            let refers = found.is_some_and(|found| {
-                found.metadata.deletion_timestamp.is_none()
-                    && found.spec.cluster_ref.target(namespace) == (home, cluster)
-            });
-            refers && self.may_refer(home, cluster, namespace)
-        };
-        let maker = |topic: &str| {
-            self.caches
-                .topic_names
-                .about(home, cluster, topic)
-                .into_iter()
-                .find(is_to_make)
-        };
-        let sources = connect
-            .spec
-            .sources
-            .iter()
-            .filter(|source| source.enabled)
-            .map(|source| &source.topic);
-        let sinks = connect
-            .spec
-            .sinks
-            .iter()
-            .filter(|sink| sink.enabled)
-            .flat_map(|sink| &sink.topics);
-        let unread = self.unread::<RivvenTopic>(home, cluster);
-        let unread = unread.first().map(|scope| {
-            format!(
-                "a RivvenTopic in {} may be to make it: the operator cannot read it",
-                place(scope)
-            )
+/// The topics of this connect that a `RivvenTopic` is about, which is there to make them, and
+/// may; or that one may be about, where it cannot be read.
+pub(super) fn managed_topics(
+    observer: &Observer,
+    connect: &RivvenConnect,
+) -> BTreeMap<String, String> {
+    let (home, cluster) = connect
+        .spec
+        .cluster_ref
+        .target(ConnectKey::of(connect).namespace);
+    let is_to_make = |(namespace, name): &(String, String)| {
+        let found = observer
+            .caches
+            .topics
+            .get(namespace, name)
+            .and_then(|found| found.at_least_outline());
+        let refers = found.is_some_and(|found| {
+            found.metadata.deletion_timestamp.is_none()
+                && found.spec.cluster_ref.target(namespace) == (home, cluster)
         });
-        let promised = sources.chain(sinks).filter_map(|topic| {
-            let made = maker(topic).map(|(namespace, name)| {
-                format!("RivvenTopic {namespace}/{name} is to make it: see there")
-            });
-            Some((topic.clone(), made.or_else(|| unread.clone())?))
+        refers && may_refer(observer, home, cluster, namespace)
+    };
+    let maker = |topic: &str| {
+        observer
+            .caches
+            .topic_names
+            .about(home, cluster, topic)
+            .into_iter()
+            .find(is_to_make)
+    };
+    let sources = connect
+        .spec
+        .sources
+        .iter()
+        .filter(|source| source.enabled)
+        .map(|source| &source.topic);
+    let sinks = connect
+        .spec
+        .sinks
+        .iter()
+        .filter(|sink| sink.enabled)
+        .flat_map(|sink| &sink.topics);
+    let unread = unreadable_scopes::<RivvenTopic>(observer, home, cluster);
+    let unread = unread.first().map(|scope| {
+        format!(
+            "a RivvenTopic in {} may be to make it: the operator cannot read it",
+            place(scope)
+        )
+    });
+    let promised = sources.chain(sinks).filter_map(|topic| {
+        let made = maker(topic).map(|(namespace, name)| {
+            format!("RivvenTopic {namespace}/{name} is to make it: see there")
         });
-        promised.collect()
-    }
+        Some((topic.clone(), made.or_else(|| unread.clone())?))
+    });
+    promised.collect()
 }
 
 /// The rules for topics, as the spec and the cluster have them.

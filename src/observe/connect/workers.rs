@@ -21,6 +21,7 @@ use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::names;
 use crate::observe::caches::lean::Lean;
+use crate::observe::explained::why_no_pod_of_job;
 use crate::observe::key::ConnectKey;
 use crate::observe::{ObserveError, Observer, pod};
 use crate::render::connect::source_hash;
@@ -142,134 +143,139 @@ impl Existing {
     }
 }
 
-impl Observer {
-    /// The workers of a connect as the caches show them.
-    pub(super) fn cached_workers(&self, connect: ConnectKey<'_>) -> Existing {
-        let (caches, namespace) = (&self.caches, connect.namespace);
-        Existing::of(
-            connect.uid,
-            caches
-                .deployments
-                .select(namespace, |found| is_of(found, connect.name)),
-            caches
-                .jobs
-                .select(namespace, |found| is_of(found, connect.name)),
-            caches
-                .pods
-                .select(namespace, |found| is_of(found, connect.name)),
-        )
-    }
+/// The workers of a connect as the caches show them.
+pub(super) fn cached_workers(observer: &Observer, connect: ConnectKey<'_>) -> Existing {
+    let (caches, namespace) = (&observer.caches, connect.namespace);
+    Existing::of(
+        connect.uid,
+        caches
+            .deployments
+            .select(namespace, |found| is_of(found, connect.name)),
+        caches
+            .jobs
+            .select(namespace, |found| is_of(found, connect.name)),
+        caches
+            .pods
+            .select(namespace, |found| is_of(found, connect.name)),
+    )
+}
 
-    /// The workers of a connect as the API server has them now.
-    pub(super) async fn newest_workers(
-        &self,
-        connect: ConnectKey<'_>,
-    ) -> Result<Existing, ObserveError> {
-        let (deployments, jobs, pods) =
-            tokio::try_join!(self.list(connect), self.list(connect), self.list(connect))?;
-        Ok(Existing::of(connect.uid, deployments, jobs, pods))
-    }
+/// The workers of a connect as the API server has them now.
+pub(super) async fn live_workers(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+) -> Result<Existing, ObserveError> {
+    let (deployments, jobs, pods) = tokio::try_join!(
+        list_labelled(observer, connect),
+        list_labelled(observer, connect),
+        list_labelled(observer, connect)
+    )?;
+    Ok(Existing::of(connect.uid, deployments, jobs, pods))
+}
 
-    async fn list<K>(&self, connect: ConnectKey<'_>) -> Result<Vec<Arc<K>>, ObserveError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Lean,
-    {
-        let api = Api::<K>::namespaced(self.client.clone(), connect.namespace);
-        let label = format!("{}={}", names::CONNECT, connect.name);
-        // Anybody may have put the label on whatever there is in the namespace.
-        let mut params = ListParams::default().labels(&label).limit(PAGE);
-        let mut found = Vec::new();
-        loop {
-            let page = api.list(&params).await.map_err(ObserveError::reading(
-                &K::plural(&()),
-                connect.namespace,
-                connect.name,
-            ))?;
-            found.extend(page.items.into_iter().map(|mut object| {
-                object.lean();
-                Arc::new(object)
-            }));
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                return Ok(found);
-            }
+async fn list_labelled<K>(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+) -> Result<Vec<Arc<K>>, ObserveError>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Lean,
+{
+    let api = Api::<K>::namespaced(observer.client.clone(), connect.namespace);
+    let label = format!("{}={}", names::CONNECT, connect.name);
+    // Anybody may have put the label on whatever there is in the namespace.
+    let mut params = ListParams::default().labels(&label).limit(PAGE);
+    let mut found = Vec::new();
+    loop {
+        let page = api.list(&params).await.map_err(ObserveError::reading(
+            &K::plural(&()),
+            connect.namespace,
+            connect.name,
+        ))?;
+        found.extend(page.items.into_iter().map(|mut object| {
+            object.lean();
+            Arc::new(object)
+        }));
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(found);
         }
     }
+}
 
-    /// The workers that are wanted or exist, each with what it says.
-    pub(super) async fn workers(
-        &self,
-        connect: &RivvenConnect,
-        existing: &Existing,
-        runs: &Runs,
-        templates: &BTreeMap<u32, String>,
-    ) -> Vec<fsm::Worker> {
-        let (key, health) = (ConnectKey::of(connect), &connect.spec.settings.health);
-        let indices: BTreeSet<u32> = existing
-            .indices()
-            .into_iter()
-            .chain(runs.keys().copied())
-            .collect();
-        let worker = |index: u32| async move {
-            let pods = existing.pods.get(&index).map_or(&[][..], Vec::as_slice);
-            let deployed = existing.deployments.get(&index);
-            let wanted = templates
-                .get(&index)
-                .or_else(|| deployed?.template.as_ref());
-            let mut worker = fsm::Worker {
-                index,
-                deployment: deployed.map(|deployed| deployed.facts.clone()),
-                pods: pods
-                    .iter()
-                    .map(|pod| worker_pod(pod, wanted.map(String::as_str)))
-                    .collect(),
-                answer: fsm::Answer::NotAsked,
-            };
-            if health.enabled
-                && let Some(up) = worker.current().filter(|_| worker.is_up())
-                && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
-            {
-                worker.answer = self.ask_worker(key, index, pod, health.port).await;
-            }
-            let is_awaited =
-                fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.ended);
-            if let Some(job) = worker
-                .deployment
-                .as_mut()
-                .filter(|job| is_awaited && !job.deleting)
-            {
-                job.refused = self.why_no_pod_of_job(key.namespace, &job.uid).await;
-            }
-            if pods
+/// The workers that are wanted or exist, each with what it says.
+pub(super) async fn observe_workers(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    existing: &Existing,
+    runs: &Runs,
+    templates: &BTreeMap<u32, String>,
+) -> Vec<fsm::Worker> {
+    let (key, health) = (ConnectKey::of(connect), &connect.spec.settings.health);
+    let indices: BTreeSet<u32> = existing
+        .indices()
+        .into_iter()
+        .chain(runs.keys().copied())
+        .collect();
+    let worker = |index: u32| async move {
+        let pods = existing.pods.get(&index).map_or(&[][..], Vec::as_slice);
+        let deployed = existing.deployments.get(&index);
+        let wanted = templates
+            .get(&index)
+            .or_else(|| deployed?.template.as_ref());
+        let mut worker = fsm::Worker {
+            index,
+            deployment: deployed.map(|deployed| deployed.facts.clone()),
+            pods: pods
                 .iter()
-                .any(|pod| !tells_known_secrets(pod, templates.get(&index)))
-            {
-                silence(&mut worker);
-            }
-            worker
+                .map(|pod| worker_pod(pod, wanted.map(String::as_str)))
+                .collect(),
+            answer: fsm::Answer::NotAsked,
         };
-        join_all(indices.into_iter().map(worker)).await
-    }
+        if health.enabled
+            && let Some(up) = worker.current().filter(|_| worker.is_up())
+            && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
+        {
+            worker.answer = query_worker(observer, key, index, pod, health.port).await;
+        }
+        let is_awaited =
+            fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.ended);
+        if let Some(job) = worker
+            .deployment
+            .as_mut()
+            .filter(|job| is_awaited && !job.deleting)
+        {
+            job.refused = why_no_pod_of_job(observer, key.namespace, &job.uid).await;
+        }
+        if pods
+            .iter()
+            .any(|pod| !tells_known_secrets(pod, templates.get(&index)))
+        {
+            silence(&mut worker);
+        }
+        worker
+    };
+    join_all(indices.into_iter().map(worker)).await
+}
 
-    async fn ask_worker(
-        &self,
-        connect: ConnectKey<'_>,
-        index: u32,
-        pod: &Pod,
-        port: u16,
-    ) -> fsm::Answer {
-        let address = pod::address(pod, port);
-        let (Some(address), Some(incarnation)) = (address, pod::incarnation(pod)) else {
-            return fsm::Answer::NotAsked;
-        };
-        self.brokers
-            .worker(&address, &names::worker(connect.name, index), incarnation)
-            .await
-    }
+async fn query_worker(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    index: u32,
+    pod: &Pod,
+    port: u16,
+) -> fsm::Answer {
+    let address = pod::address(pod, port);
+    let (Some(address), Some(incarnation)) = (address, pod::incarnation(pod)) else {
+        return fsm::Answer::NotAsked;
+    };
+    observer
+        .brokers
+        .worker(&address, &names::worker(connect.name, index), incarnation)
+        .await
 }
 
 /// The connectors that each worker may be running, by all that is seen: the ledger, its Deployment,

@@ -1,0 +1,223 @@
+//! Released methods that have become functions or have a new name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use futures::Stream;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource;
+use kube::core::NamespaceResourceScope;
+use rivven_fsm::retention::{
+    Aged, Enforcement, Listed, Log, Millis, Question, Rules, Unread, Weighed,
+};
+use rivven_fsm::{self as fsm, Phase};
+use serde::de::DeserializeOwned;
+
+use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::broker::{self, Brokers};
+use crate::execute::backup::backup_step;
+use crate::execute::cluster::cluster_step;
+use crate::execute::connect::connect_step;
+use crate::execute::restore::restore_step;
+use crate::execute::retention::delete_expired;
+use crate::execute::topic::topic_step;
+use crate::execute::{Executor, StepError};
+use crate::observe::backup::observe_backup;
+use crate::observe::cluster::observe_cluster;
+use crate::observe::cluster::volumes::poll_interval;
+use crate::observe::connect::{observe_connect, read_latest};
+use crate::observe::live::forget_secrets;
+use crate::observe::malformed::recorded_status;
+use crate::observe::restore::observe_restore;
+use crate::observe::retention::{
+    RetentionTarget, expired_offsets, forget_retention, partition_logs, record_sizes,
+    remember_retention, retention_status, retention_target, topics_and_time,
+};
+use crate::observe::topic::observe_topic;
+use crate::observe::{
+    BackupView, ClusterView, ConnectView, ObserveError, Observer, Reading, RecordedStatus,
+    RestoreView, TopicView,
+};
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl Observer {
+    pub async fn cluster(
+        &self,
+        cluster: &RivvenCluster,
+        now: DateTime<Utc>,
+    ) -> Result<ClusterView, ObserveError> {
+        observe_cluster(self, cluster, now).await
+    }
+
+    pub async fn topic(&self, topic: &RivvenTopic, recorded: Option<Phase>) -> TopicView {
+        observe_topic(self, topic, recorded).await
+    }
+
+    pub async fn connect(
+        &self,
+        connect: &RivvenConnect,
+        reading: Reading,
+    ) -> Result<ConnectView, ObserveError> {
+        observe_connect(self, connect, reading).await
+    }
+
+    pub async fn backup(
+        &self,
+        backup: &RivvenBackup,
+        now: DateTime<Utc>,
+    ) -> Result<BackupView, ObserveError> {
+        Ok(observe_backup(self, backup, now).await?.0)
+    }
+
+    pub async fn restore(
+        &self,
+        restore: &RivvenRestore,
+        now: DateTime<Utc>,
+    ) -> Result<RestoreView, ObserveError> {
+        observe_restore(self, restore, now).await
+    }
+
+    pub async fn newest<K>(&self, object: &K) -> Result<Option<K>, ObserveError>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+            + Clone
+            + Debug
+            + DeserializeOwned,
+    {
+        read_latest(self, object).await
+    }
+
+    pub async fn recorded_status<K>(
+        &self,
+        meta: &ObjectMeta,
+    ) -> Result<RecordedStatus, ObserveError>
+    where
+        K: Resource<DynamicType = ()>,
+    {
+        recorded_status::<K>(self, meta).await
+    }
+
+    pub fn looks_again_in(&self, observed: &fsm::cluster::Observation) -> Option<Duration> {
+        poll_interval(self, observed)
+    }
+
+    pub fn forget_secrets(&self, namespace: &str, uid: &str) {
+        forget_secrets(self, namespace, uid);
+    }
+
+    pub async fn retention(&self, cluster: &RivvenCluster) -> Option<RetentionTarget> {
+        retention_target(self, cluster).await
+    }
+
+    pub async fn listed(
+        &self,
+        target: &RetentionTarget,
+    ) -> Result<(Vec<Listed>, Millis), broker::Error> {
+        topics_and_time(self, target).await
+    }
+
+    pub async fn logs(
+        &self,
+        target: &RetentionTarget,
+        topics: &BTreeSet<String>,
+    ) -> Result<BTreeMap<String, Vec<Log>>, broker::Error> {
+        partition_logs(self, target, topics).await
+    }
+
+    pub async fn weighed(
+        &self,
+        target: &RetentionTarget,
+        unread: &Unread,
+    ) -> Result<Option<Vec<Weighed>>, broker::Error> {
+        record_sizes(self, target, unread).await
+    }
+
+    pub fn aged(
+        &self,
+        target: &RetentionTarget,
+        questions: Vec<Question>,
+    ) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
+        expired_offsets(self, target, questions)
+    }
+
+    pub fn enforcement(
+        &self,
+        cluster: &RivvenCluster,
+        observed: &fsm::cluster::Observation,
+    ) -> Option<Enforcement> {
+        retention_status(self, cluster, observed)
+    }
+
+    pub fn note_retention(&self, uid: &str, rules: &Rules, failure: Option<String>) {
+        remember_retention(self, uid, rules, failure);
+    }
+
+    pub fn forget_retention(&self, uid: &str) {
+        forget_retention(self, uid);
+    }
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl Executor {
+    pub async fn cluster_step(
+        &self,
+        cluster: &RivvenCluster,
+        view: &ClusterView,
+        brokers: &Brokers,
+        step: &fsm::cluster::Step,
+    ) -> Result<String, StepError> {
+        cluster_step(self, cluster, view, brokers, step).await
+    }
+
+    pub async fn topic_step(
+        &self,
+        topic: &mut RivvenTopic,
+        view: &TopicView,
+        brokers: &Brokers,
+        step: &fsm::topic::Step,
+    ) -> Result<String, StepError> {
+        topic_step(self, topic, view, brokers, step).await
+    }
+
+    pub async fn connect_step(
+        &self,
+        connect: &RivvenConnect,
+        view: &ConnectView,
+        brokers: &Brokers,
+        step: &fsm::connect::Step,
+    ) -> Result<String, StepError> {
+        connect_step(self, connect, view, brokers, step).await
+    }
+
+    pub async fn backup_step(
+        &self,
+        backup: &mut RivvenBackup,
+        view: &BackupView,
+        step: &fsm::backup::Step,
+    ) -> Result<String, StepError> {
+        backup_step(self, backup, view, step).await
+    }
+
+    pub async fn restore_step(
+        &self,
+        restore: &mut RivvenRestore,
+        view: &RestoreView,
+        step: &fsm::restore::Step,
+    ) -> Result<String, StepError> {
+        restore_step(self, restore, view, step).await
+    }
+
+    pub async fn delete_expired(
+        &self,
+        brokers: &Brokers,
+        target: &RetentionTarget,
+        topic: &str,
+        offsets: &[(u32, u64)],
+    ) -> Result<(), StepError> {
+        delete_expired(self, brokers, target, topic, offsets).await
+    }
+}

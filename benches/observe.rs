@@ -21,11 +21,15 @@ use kube::runtime::watcher::Event;
 use kube::{Client, Resource};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{Answer, Membership, Object, Partitions, decide};
+use rivven_operator::Observer;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, capabilities};
-use rivven_operator::observe::caches::Cache;
-use rivven_operator::observe::{Caches, Observer, compare, observe_cluster};
-use rivven_operator::{names, render};
+use rivven_operator::cluster::observe::observe_cluster;
+use rivven_operator::cluster::render;
+use rivven_operator::k8s::caches::Cache;
+use rivven_operator::k8s::caches::Caches;
+use rivven_operator::k8s::compare;
+use rivven_operator::names;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

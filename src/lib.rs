@@ -1,12 +1,26 @@
 //! The Rivven operator: observe, decide, execute. See `docs/architecture.md`.
 
 pub mod api;
+pub mod backup;
 pub mod broker;
+pub mod cluster;
+#[doc(hidden)]
 mod compat;
+pub mod connect;
 pub mod controllers;
 pub mod errors;
-pub mod execute;
+pub mod k8s;
+mod memory;
 pub mod names;
-pub mod observe;
+mod observer;
 pub mod process;
-pub mod render;
+mod reconcile;
+mod restore;
+mod retention;
+mod shared;
+mod topic;
+
+#[doc(hidden)]
+pub use compat::{execute, observe, render};
+pub use k8s::write::executor::{Executor, MayWrite};
+pub use observer::Observer;

@@ -10,8 +10,8 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::core::Request;
 use kube::{Resource, ResourceExt};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
+use rivven_operator::k8s::caches::shallow::Shallow;
 use rivven_operator::names;
-use rivven_operator::observe::caches::shallow::Shallow;
 use serde_json::{Value, json};
 
 use crate::args::NameArgs;

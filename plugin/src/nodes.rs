@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_fsm::cluster as fsm;
+use rivven_operator::k8s::pod::{facts, time};
 use rivven_operator::names;
-use rivven_operator::observe::pod::{facts, time};
 use serde::Serialize;
 
 use crate::args::{Format, TableArgs};

@@ -12,8 +12,8 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::{Request, Resource};
 use kube::{Api, Client, Config, ResourceExt};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
+use rivven_operator::k8s::caches::shallow::Shallow;
 use rivven_operator::names;
-use rivven_operator::observe::caches::shallow::Shallow;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -16,30 +16,31 @@ use rivven_fsm::{self as fsm, Phase};
 use serde::de::DeserializeOwned;
 
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::backup::execute::backup_step;
+use crate::backup::observe::{BackupView, observe_backup};
 use crate::broker::{self, Brokers};
-use crate::execute::backup::backup_step;
-use crate::execute::cluster::cluster_step;
-use crate::execute::connect::connect_step;
-use crate::execute::restore::restore_step;
-use crate::execute::retention::delete_expired;
-use crate::execute::topic::topic_step;
-use crate::execute::{Executor, StepError};
-use crate::observe::backup::observe_backup;
-use crate::observe::cluster::observe_cluster;
-use crate::observe::cluster::volumes::poll_interval;
-use crate::observe::connect::{observe_connect, read_latest};
-use crate::observe::live::forget_secrets;
-use crate::observe::malformed::recorded_status;
-use crate::observe::restore::observe_restore;
-use crate::observe::retention::{
+use crate::cluster::execute::cluster_step;
+use crate::cluster::observe::conditions::retention_status;
+use crate::cluster::observe::volumes::poll_interval;
+use crate::cluster::observe::{ClusterView, observe_cluster};
+use crate::connect::execute::connect_step;
+use crate::connect::observe::{ConnectView, observe_connect};
+use crate::k8s::error::ObserveError;
+use crate::k8s::malformed::{RecordedStatus, recorded_status};
+use crate::k8s::read::{Reading, read_latest};
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::observer::Observer;
+use crate::restore::execute::restore_step;
+use crate::restore::observe::{RestoreView, observe_restore};
+use crate::retention::execute::delete_expired;
+use crate::retention::observe::{
     RetentionTarget, expired_offsets, forget_retention, partition_logs, record_sizes,
-    remember_retention, retention_status, retention_target, topics_and_time,
+    remember_retention, retention_target, topics_and_time,
 };
-use crate::observe::topic::observe_topic;
-use crate::observe::{
-    BackupView, ClusterView, ConnectView, ObserveError, Observer, Reading, RecordedStatus,
-    RestoreView, TopicView,
-};
+use crate::shared::auth_secret::forget_secrets;
+use crate::topic::execute::topic_step;
+use crate::topic::observe::{TopicView, observe_topic};
 
 #[doc(hidden)]
 #[cfg_attr(clippy, deprecated = "only for programs outside this repository")]

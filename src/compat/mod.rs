@@ -2,3 +2,135 @@
 //! keep compiling. This module has no logic, and nothing in this repository uses it.
 
 mod methods;
+
+pub mod execute {
+    pub use crate::k8s::write::apply::MANAGER;
+    pub use crate::k8s::write::error::StepError;
+    pub use crate::k8s::write::executor::{Executor, MayWrite};
+
+    pub mod report {
+        pub use crate::backup::status::backup;
+        pub use crate::cluster::status::cluster;
+        pub use crate::connect::status::connect;
+        pub use crate::restore::status::restore;
+        pub use crate::topic::status::topic;
+    }
+
+    pub mod status {
+        pub use crate::k8s::write::status::{conditions, kubernetes_time};
+    }
+}
+
+pub mod observe {
+    pub use crate::backup::observe::BackupView;
+    pub use crate::cluster::observe::ClusterView;
+    pub use crate::cluster::observe::history::Halt;
+    pub use crate::connect::observe::{ConnectView, WorkerSecret};
+    pub use crate::k8s::caches::{Cache, Caches};
+    pub use crate::k8s::error::ObserveError;
+    pub use crate::k8s::kubelets::Kubelets;
+    pub use crate::k8s::malformed::RecordedStatus;
+    pub use crate::k8s::read::Reading;
+    pub use crate::memory::Refusals;
+    pub use crate::observer::Observer;
+    pub use crate::restore::observe::RestoreView;
+    pub use crate::shared::cluster_ref::serves;
+    pub use crate::topic::observe::TopicView;
+
+    pub mod acls {
+        pub use crate::cluster::observe::acls::{GATHERED_FOR, is_accepted};
+    }
+
+    pub mod caches {
+        pub use crate::k8s::caches::{Cache, Caches, TopicNames};
+
+        pub mod lean {
+            pub use crate::k8s::caches::lean::Lean;
+        }
+
+        pub mod progress {
+            pub use crate::k8s::caches::progress::{Blind, Progress, Scope, place};
+        }
+
+        pub mod shallow {
+            pub use crate::k8s::caches::shallow::{Each, Shallow};
+        }
+    }
+
+    pub mod compare {
+        pub use crate::k8s::compare::{
+            DESIRED_HASH, hash, is_behind, is_current, was_changed_by_others, was_written,
+        };
+    }
+
+    pub mod kubelets {
+        pub use crate::k8s::kubelets::{EVERY, Kubelets, PORT};
+    }
+
+    pub mod memory {
+        pub use crate::k8s::remembered::of;
+    }
+
+    pub mod moves {
+        pub use crate::cluster::moves::{parse, text};
+    }
+
+    pub mod ours {
+        pub use crate::k8s::compare::APART;
+        pub use crate::k8s::merge::{merged, remains, stamped};
+    }
+
+    pub mod packed {
+        pub use crate::k8s::caches::packed::Packed;
+    }
+
+    pub mod pod {
+        pub use crate::k8s::pod::{
+            APPLICATION, RESTARTED, REVISION, address, claim, facts, incarnation, stateful_set,
+            time,
+        };
+    }
+
+    pub mod retention {
+        pub use crate::retention::observe::RetentionTarget;
+    }
+}
+
+pub mod render {
+    pub use crate::cluster::render::{
+        Generation, Input, Material, NOTES, admit_operator_of, cluster, cluster_of, operator_of,
+        template,
+    };
+
+    pub mod acls {
+        pub use crate::shared::acls::{Rules, TOO_MANY, entries, file, found, found_beside};
+    }
+
+    pub mod backup {
+        pub use crate::backup::render::{Input, cron_job, job};
+    }
+
+    pub mod connect {
+        pub use crate::connect::render::{File, Input};
+        pub use crate::connect::render::{files, noted, objects, secret_hash, source_hash};
+
+        pub mod text {
+            pub use crate::connect::render::text::{Node, escaped, file};
+        }
+
+        pub mod translate {
+            pub use crate::connect::render::translate::{
+                RELEASED_IMAGE, SecretData, Translated, check_source, lacking, sink, source,
+                variable,
+            };
+        }
+    }
+
+    pub mod publish {
+        pub use crate::restore::render::{job, what};
+    }
+
+    pub mod restore {
+        pub use crate::cluster::render::restore::{job, purpose, volume};
+    }
+}

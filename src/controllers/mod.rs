@@ -4,22 +4,12 @@
 //! Each controller runs the steps of a decision itself, as each goes on differently after a step
 //! that failed or was refused. What they have in common is in [`Context`].
 
-mod backoff;
-mod blind;
-mod canary;
-mod cluster;
-mod connect;
-mod context;
-mod faults;
-mod isolation;
-mod jobs;
-mod retention;
 mod run;
-mod topic;
-mod triggers;
-mod turns;
+pub(crate) mod triggers;
+mod unreadable;
 mod watches;
 
-pub use context::{Context, ReconcileError};
+pub use crate::reconcile::context::Context;
+pub use crate::reconcile::context::ReconcileError;
 pub use run::run;
 pub use watches::Scope;

@@ -26,15 +26,17 @@ use rivven_fsm::Kind;
 use serde::de::DeserializeOwned;
 use tracing::debug;
 
-use super::blind::tell_of_the_blind;
-use super::context::{Context, ReconcileError};
-use super::isolation::isolated;
 use super::triggers::{AclChanges, Cluster, ClusterChanges, Topic, Woken, wake};
+use super::unreadable::tell_of_the_blind;
 use super::watches::{Scope, Watch, Watches};
-use super::{canary, cluster, connect, jobs, retention, topic, turns};
-use crate::observe::Caches;
+use crate::cluster::{self, canary};
+use crate::k8s::caches::Caches;
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
+use crate::reconcile::context::{Context, ReconcileError};
+use crate::reconcile::isolation::isolated;
+use crate::reconcile::{jobs, slots};
+use crate::{connect, retention, topic};
 
 /// How often a controller's loop shows that it is alive, and how long it may be silent.
 const BEAT: Duration = Duration::from_secs(5);
@@ -307,7 +309,7 @@ fn changed(changes: &ClusterChanges, all: Store<Cluster>) -> Woken<Cluster> {
 }
 
 fn config() -> Config {
-    Config::default().concurrency(turns::ALL)
+    Config::default().concurrency(slots::ALL)
 }
 
 /// Polls a controller and beats its heart: a loop that is not polled any more falls silent.

@@ -17,28 +17,31 @@ use tokio::sync::broadcast;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::cluster::observe::acls::{GATHERED_FOR, is_accepted};
+use crate::k8s::caches::Caches;
+use crate::k8s::caches::packed::Packed;
+use crate::k8s::compare;
+use crate::k8s::pod::incarnation;
 use crate::names;
-use crate::observe::acls::{GATHERED_FOR, is_accepted};
-use crate::observe::packed::Packed;
-use crate::observe::pod::incarnation;
-use crate::observe::{Caches, canary, compare, serves};
+use crate::shared::canary;
+use crate::shared::cluster_ref::serves;
 
 /// How many changes of clusters a slow reader may be behind before it looks at everything.
 const BACKLOG: usize = 1024;
 
 /// The custom resources as the caches keep them.
-pub(super) type Cluster = DeserializeGuard<RivvenCluster>;
-pub(super) type Topic = Packed<RivvenTopic>;
-pub(super) type Connect = DeserializeGuard<RivvenConnect>;
-pub(super) type Backup = DeserializeGuard<RivvenBackup>;
-pub(super) type Restore = DeserializeGuard<RivvenRestore>;
+pub(crate) type Cluster = DeserializeGuard<RivvenCluster>;
+pub(crate) type Topic = Packed<RivvenTopic>;
+pub(crate) type Connect = DeserializeGuard<RivvenConnect>;
+pub(crate) type Backup = DeserializeGuard<RivvenBackup>;
+pub(crate) type Restore = DeserializeGuard<RivvenRestore>;
 
 /// Objects that are to look again.
-pub(super) type Woken<K> = BoxStream<'static, ObjectRef<K>>;
+pub(crate) type Woken<K> = BoxStream<'static, ObjectRef<K>>;
 
 /// Objects are woken through the sender. The receiver lives as long as its controller, so sending
 /// to it cannot fail before.
-pub(super) fn wake<K>() -> (UnboundedSender<ObjectRef<K>>, Woken<K>)
+pub(crate) fn wake<K>() -> (UnboundedSender<ObjectRef<K>>, Woken<K>)
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
@@ -51,7 +54,7 @@ where
 /// Wakes the owners of objects that the operator made, by their labels. A forged label only makes
 /// an object look once more.
 #[derive(Clone)]
-pub(super) struct Owners {
+pub(crate) struct Owners {
     clusters: UnboundedSender<ObjectRef<Cluster>>,
     connects: UnboundedSender<ObjectRef<Connect>>,
     backups: UnboundedSender<ObjectRef<Backup>>,
@@ -59,15 +62,15 @@ pub(super) struct Owners {
 }
 
 /// The owners that are woken.
-pub(super) struct WokenOwners {
-    pub(super) clusters: Woken<Cluster>,
-    pub(super) connects: Woken<Connect>,
-    pub(super) backups: Woken<Backup>,
-    pub(super) restores: Woken<Restore>,
+pub(crate) struct WokenOwners {
+    pub(crate) clusters: Woken<Cluster>,
+    pub(crate) connects: Woken<Connect>,
+    pub(crate) backups: Woken<Backup>,
+    pub(crate) restores: Woken<Restore>,
 }
 
 impl Owners {
-    pub(super) fn new() -> (Self, WokenOwners) {
+    pub(crate) fn new() -> (Self, WokenOwners) {
         let ((clusters, woken_clusters), (connects, woken_connects)) = (wake(), wake());
         let ((backups, woken_backups), (restores, woken_restores)) = (wake(), wake());
         let woken = WokenOwners {
@@ -85,7 +88,7 @@ impl Owners {
         (owners, woken)
     }
 
-    pub(super) fn wake<K: Resource<DynamicType = ()>>(&self, object: &K) {
+    pub(crate) fn wake<K: Resource<DynamicType = ()>>(&self, object: &K) {
         let (labels, namespace) = (object.labels(), object.namespace().unwrap_or_default());
         if let Some(cluster) = labels.get(names::CLUSTER) {
             let _ = self
@@ -112,20 +115,20 @@ impl Owners {
 /// phase, its identity, or the start of a broker. Anything else, such as a message of its status,
 /// would wake thousands of topics for nothing.
 #[derive(Clone)]
-pub(super) struct ClusterChanges {
+pub(crate) struct ClusterChanges {
     sender: broadcast::Sender<(String, String)>,
     last: Arc<Mutex<HashMap<(String, String), String>>>,
 }
 
 impl ClusterChanges {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             sender: broadcast::channel(BACKLOG).0,
             last: Arc::default(),
         }
     }
 
-    pub(super) fn cluster(&self, cluster: &Cluster) {
+    pub(crate) fn cluster(&self, cluster: &Cluster) {
         let Ok(found) = &cluster.0 else { return };
         let status = found.status.as_ref();
         let print = format!(
@@ -149,7 +152,7 @@ impl ClusterChanges {
     }
 
     /// A cluster is gone, whatever was said of it last.
-    pub(super) fn gone(&self, cluster: &ObjectMeta) {
+    pub(crate) fn gone(&self, cluster: &ObjectMeta) {
         let (namespace, name) = (
             cluster.namespace.clone().unwrap_or_default(),
             cluster.name.clone().unwrap_or_default(),
@@ -161,14 +164,14 @@ impl ClusterChanges {
     }
 
     /// Reports a change that no object shows.
-    pub(super) fn wake(&self, cluster: &ObjectMeta) {
+    pub(crate) fn wake(&self, cluster: &ObjectMeta) {
         let [namespace, name] =
             [&cluster.namespace, &cluster.name].map(|part| part.clone().unwrap_or_default());
         // As in `changed`.
         let _ = self.sender.send((namespace, name));
     }
 
-    pub(super) fn pod(&self, pod: &k8s_openapi::api::core::v1::Pod) {
+    pub(crate) fn pod(&self, pod: &k8s_openapi::api::core::v1::Pod) {
         let Some(cluster) = pod.labels().get(names::CLUSTER) else {
             return;
         };
@@ -191,7 +194,7 @@ impl ClusterChanges {
 
     /// The objects that refer to a cluster that changed, as `find` knows them; for `None` it finds
     /// all.
-    pub(super) fn dependents<K>(
+    pub(crate) fn dependents<K>(
         &self,
         find: impl Fn(Option<(&str, &str)>) -> Vec<ObjectRef<K>> + Send + 'static,
     ) -> impl Stream<Item = ObjectRef<K>> + Send + 'static
@@ -219,7 +222,7 @@ impl ClusterChanges {
 /// Wakes clusters when the access rules of their topics changed, and those topics when the rules
 /// are written. A cluster needs no other change of its topics, and there may be thousands.
 #[derive(Clone)]
-pub(super) struct AclChanges {
+pub(crate) struct AclChanges {
     written: ClusterChanges,
     sender: broadcast::Sender<(String, String)>,
     /// The rules of each topic that has any, with the cluster that they are for.
@@ -227,7 +230,7 @@ pub(super) struct AclChanges {
 }
 
 impl AclChanges {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             written: ClusterChanges::new(),
             sender: broadcast::channel(BACKLOG).0,
@@ -236,7 +239,7 @@ impl AclChanges {
     }
 
     /// A ConfigMap was seen.
-    pub(super) fn written(&self, map: &ConfigMap) {
+    pub(crate) fn written(&self, map: &ConfigMap) {
         let Some(cluster) = map.labels().get(names::CLUSTER) else {
             return;
         };
@@ -252,7 +255,7 @@ impl AclChanges {
     }
 
     /// The topics whose rules were not written, whenever some were.
-    pub(super) fn topics(
+    pub(crate) fn topics(
         &self,
         caches: Caches,
     ) -> impl Stream<Item = ObjectRef<Topic>> + Send + 'static {
@@ -277,7 +280,7 @@ impl AclChanges {
     }
 
     /// A topic was seen, or is gone.
-    pub(super) fn topic(&self, topic: &RivvenTopic, is_gone: bool) {
+    pub(crate) fn topic(&self, topic: &RivvenTopic, is_gone: bool) {
         let key = (topic.namespace().unwrap_or_default(), topic.name_any());
         let made_on = topic
             .annotations()
@@ -299,7 +302,7 @@ impl AclChanges {
 
     /// The clusters concerned. Each change is told when what was gathered before it does not count
     /// any more.
-    pub(super) fn clusters(&self) -> impl Stream<Item = ObjectRef<Cluster>> + Send + 'static {
+    pub(crate) fn clusters(&self) -> impl Stream<Item = ObjectRef<Cluster>> + Send + 'static {
         let gather = async |mut changes: broadcast::Receiver<(String, String)>| {
             let mut changed = BTreeSet::new();
             while changed.is_empty() {

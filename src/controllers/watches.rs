@@ -15,11 +15,11 @@ use serde::de::DeserializeOwned;
 use super::triggers::{
     AclChanges, Backup, Cluster, ClusterChanges, Connect, Owners, Restore, Topic, WokenOwners,
 };
+use crate::k8s::caches::lean::Lean;
+use crate::k8s::caches::progress::Progress;
+use crate::k8s::caches::shallow::{Each, Shallow};
+use crate::k8s::caches::{Cache, Caches};
 use crate::names;
-use crate::observe::caches::lean::Lean;
-use crate::observe::caches::progress::Progress;
-use crate::observe::caches::shallow::{Each, Shallow};
-use crate::observe::{Cache, Caches};
 
 /// A namespace, or all of them.
 #[derive(Clone, Debug)]

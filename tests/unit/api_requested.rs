@@ -12,7 +12,7 @@ use rivven_fsm::{Phase, cluster, topic};
 use rivven_operator::api::quantity::bytes;
 use rivven_operator::api::{RivvenClusterSpec, RivvenConnectSpec, RivvenTopic};
 use rivven_operator::broker::{capabilities, capabilities_of};
-use rivven_operator::render;
+use rivven_operator::cluster::render;
 use serde_json::{Value, json};
 
 /// How often each thing happened.

@@ -1,7 +1,7 @@
 //! The Job and the CronJob of a backup.
 
 use rivven_operator::api::RivvenBackupSpec;
-use rivven_operator::render::backup::{Input, cron_job, job};
+use rivven_operator::backup::render::{Input, cron_job, job};
 use serde_json::{Value, json};
 
 fn rendered(spec: Value, make: fn(&Input<'_>) -> Value) -> Value {

@@ -10,9 +10,10 @@ use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::{Cause, Reason};
 use rivven_operator::api::RivvenConnectSpec;
 use rivven_operator::api::connectors::{SinkConnector, SourceConnector};
-use rivven_operator::render::connect::text::{Node, file};
-use rivven_operator::render::connect::translate::{
-    self, RELEASED_IMAGE, SecretData, Translated, variable,
+use rivven_operator::connect::render::text::{Node, file};
+use rivven_operator::connect::render::translate;
+use rivven_operator::connect::render::translate::{
+    RELEASED_IMAGE, SecretData, Translated, variable,
 };
 use serde_json::{Value, json};
 

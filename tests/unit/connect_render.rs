@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::connect_config::{id, secret, source};
 use rivven_fsm::connect::{Connector, Object, Role, place};
 use rivven_operator::api::RivvenConnectSpec;
-use rivven_operator::render::connect::translate::{self, SecretData, Translated};
-use rivven_operator::render::connect::{self, Input};
+use rivven_operator::connect::render;
+use rivven_operator::connect::render::Input;
+use rivven_operator::connect::render::translate;
+use rivven_operator::connect::render::translate::{SecretData, Translated};
 use serde_json::{Value, json};
 
 fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
@@ -37,7 +39,7 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
             "ca.crt".to_owned(),
         ])
     });
-    let files = connect::files(
+    let files = render::files(
         &spec,
         "rivven-c.ns.svc.cluster.local:9292",
         tls.as_ref(),
@@ -47,9 +49,9 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
     let hashes = files
         .iter()
         .filter(|(_, file)| !file.variables.is_empty())
-        .map(|(index, file)| (*index, connect::secret_hash(b"salt", &file.variables)))
+        .map(|(index, file)| (*index, render::secret_hash(b"salt", &file.variables)))
         .collect();
-    let objects = connect::objects(&Input {
+    let objects = render::objects(&Input {
         name: "x",
         namespace: "ns",
         uid: "uid-1",
@@ -105,7 +107,7 @@ fn a_source_that_ends_by_itself_is_a_job_and_told_by_its_spec() {
     );
     // What has ended begins anew if this is another one: it may depend on what users write alone,
     // in any release.
-    assert_eq!(connect::source_hash(&source(spec)), "4baeba6517710960");
+    assert_eq!(render::source_hash(&source(spec)), "4baeba6517710960");
 
     let ends = |spec: Value| {
         translate::source(&source(spec), "registry.example/connect", None)

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use rivven_operator::api::RivvenClusterSpec;
 use rivven_operator::broker::capabilities;
+use rivven_operator::cluster::render::{Input, Material, admit_operator_of, cluster, operator_of};
 use rivven_operator::names;
-use rivven_operator::render::{Input, Material, admit_operator_of, cluster, operator_of};
 use serde_json::json;
 
 fn rendered(spec: serde_json::Value) -> Result<Vec<serde_json::Value>, serde_json::Error> {

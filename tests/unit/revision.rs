@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kube::CustomResourceExt;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::capabilities;
-use rivven_operator::observe::compare::hash;
-use rivven_operator::render::{Generation, Input, template};
+use rivven_operator::cluster::render::{Generation, Input, template};
+use rivven_operator::k8s::compare::hash;
 use serde_json::{Value, json};
 
 fn spec(changes: &[(&str, Value)]) -> Result<RivvenClusterSpec, serde_json::Error> {

@@ -142,7 +142,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     }
     let told = Told::of(server, &place, before.as_ref()).await?;
     let look = async |cluster| {
-        rivven_operator::observe::observe_cluster(&told.observer, cluster, now)
+        rivven_operator::cluster::observe::observe_cluster(&told.observer, cluster, now)
             .await
             .map_err(|error| Error::Usage(error.to_string()))
     };

@@ -18,10 +18,12 @@ use kube::runtime::watcher::Event;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{Answer, Membership, Partitions};
+use rivven_operator::Observer;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, capabilities};
+use rivven_operator::k8s::caches::{Cache, Caches};
+use rivven_operator::k8s::pod;
 use rivven_operator::names;
-use rivven_operator::observe::{Cache, Caches, Observer, pod};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use chrono::{DateTime, TimeDelta, Utc};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rivven_operator::api::quantity::bytes;
-use rivven_operator::observe::Kubelets;
+use rivven_operator::k8s::kubelets::Kubelets;
 use rivven_sim::Sim;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};

@@ -15,17 +15,17 @@ use std::time::Duration;
 use kube::api::{DynamicObject, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, ResourceExt};
+use rivven_operator::Observer;
 use rivven_operator::api::{
     Allowed, RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic,
 };
 use rivven_operator::broker::{Access, Brokers};
 use rivven_operator::controllers::{self, Context, Scope};
-use rivven_operator::execute::{Executor, MayWrite};
-use rivven_operator::observe::Observer;
 use rivven_operator::process::health::Health;
 use rivven_operator::process::leader::Rights;
 use rivven_operator::process::metrics::Metrics;
 use rivven_operator::process::shutdown;
+use rivven_operator::{Executor, MayWrite};
 use rivven_sim::{Log, Session, Sim};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -10,7 +10,7 @@ use rivven_conformance::load::{Record, read_partition};
 use rivven_conformance::process::Node;
 use rivven_conformance::wire::Wire;
 use rivven_operator::broker::capabilities;
-use rivven_operator::render::{Generation, Input, template};
+use rivven_operator::cluster::render::{Generation, Input, template};
 use rivven_protocol::{BatchRecord, Request, Response};
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use kube::api::{LogParams, PostParams};
 use rivven_e2e::postgres::Postgres;
 use rivven_e2e::{Place, broker, wait};
 use rivven_operator::api::{Phase, RivvenConnectStatus};
-use rivven_operator::render::connect::translate::RELEASED_IMAGE;
+use rivven_operator::connect::render::translate::RELEASED_IMAGE;
 use serde_json::{Value, json};
 
 fn reason(status: &RivvenConnectStatus) -> &str {

@@ -10,7 +10,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use rivven_operator::api::{RivvenCluster, RivvenConnect, RivvenTopic};
 use rivven_operator::broker::capabilities;
-use rivven_operator::render;
+use rivven_operator::cluster::render;
 use serde_json::{Value, json};
 
 use super::{Place, object};

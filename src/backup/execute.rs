@@ -1,0 +1,70 @@
+//! The steps of a backup.
+
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use kube::ResourceExt;
+use kube::api::PropagationPolicy;
+use rivven_fsm::backup::{Object, Step, Success};
+use serde_json::json;
+
+use super::observe::BackupView;
+use crate::api::RivvenBackup;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+use crate::shared::last_backup::LastBackup;
+
+/// Runs one step of a backup. The answer is what was done, for a person.
+pub(crate) async fn backup_step(
+    executor: &Executor,
+    backup: &mut RivvenBackup,
+    view: &BackupView,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::Note(_) | Step::Apply(_) => executor.may_write()?,
+        Step::Delete { .. } => executor.may_act().await?,
+    }
+    match step {
+        Step::Note(success) => record_success(executor, backup, success, &[]).await,
+        Step::Apply(object) => {
+            let (desired, live) = (view.desired.get(object), view.live.get(object));
+            executor.write(desired, live, None).await
+        }
+        Step::Delete { object, uid } => {
+            let namespace = backup.namespace().unwrap_or_default();
+            let name = names::backup(&backup.name_any());
+            // Not before its pods are gone: two backups must not write into one archive.
+            let policy = Some(PropagationPolicy::Foreground);
+            match object {
+                Object::Job => executor.delete::<Job>(&namespace, &name, uid, policy).await,
+                Object::CronJob => {
+                    executor
+                        .delete::<CronJob>(&namespace, &name, uid, policy)
+                        .await
+                }
+            }?;
+            Ok(format!("{} {name} deleted", object.kind()))
+        }
+    }
+}
+
+/// Records a success, and the restore points that it reported as protected.
+pub(crate) async fn record_success(
+    executor: &Executor,
+    backup: &mut RivvenBackup,
+    success: &Success,
+    protected: &[String],
+) -> Result<String, StepError> {
+    executor.may_write()?;
+    let last = LastBackup {
+        success: success.clone(),
+        protected: protected.to_vec(),
+    };
+    executor
+        .annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
+        .await?;
+    Ok(format!(
+        "noted that all records until {} are saved",
+        success.until
+    ))
+}

@@ -1,0 +1,6 @@
+//! RivvenBackup.
+
+pub(crate) mod execute;
+pub(crate) mod observe;
+pub mod render;
+pub(crate) mod status;

@@ -1,0 +1,292 @@
+//! A backup: the Job and the CronJob that make it, and what their pods tell.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chrono::{DateTime, SecondsFormat, Utc};
+use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Resource, ResourceExt};
+use rivven_fsm::backup::{self as fsm, Object, Success};
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::{Reason, schedule};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::render;
+use crate::api::backup::Retention;
+use crate::api::{RivvenBackup, RivvenBackupSpec};
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{Attempt, has_ended, of_job, outcome, pods_of_jobs, read_progress};
+use crate::k8s::key::identity;
+use crate::k8s::ownership::{compare_object, is_controlled};
+use crate::k8s::pod;
+use crate::k8s::read::cached_or_read;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::archive::{archive_prerequisites, archive_unsupported};
+use crate::shared::canary;
+use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, confirmed_losses, point_time};
+
+/// What was seen of a backup, and what the steps that may follow write.
+pub struct BackupView {
+    /// What decisions are made from.
+    pub observation: fsm::Observation,
+    /// When the next backup begins.
+    pub next: Option<DateTime<Utc>>,
+    /// How much the run that is under way has saved, in hundredths.
+    pub progress: Option<u8>,
+    /// The objects that are wanted.
+    pub desired: BTreeMap<Object, Value>,
+    /// The objects that exist.
+    pub live: BTreeMap<Object, Value>,
+}
+
+/// What a pod says of the backup that it made, as `rivven-backup create --result` writes it.
+#[derive(Deserialize)]
+struct Said {
+    /// The restore point, which is named by the time before which it has all records.
+    point: String,
+    records: u64,
+    bytes: u64,
+    gaps: u64,
+    #[serde(default)]
+    protected: Vec<String>,
+}
+
+/// The pods of a backup, by what became of them.
+#[derive(Default)]
+struct Runs {
+    success: Option<LastBackup>,
+    failed: Option<Arc<Pod>>,
+    running: Option<Arc<Pod>>,
+}
+
+/// The same, with the restore points that the last run reported as protected.
+pub(crate) async fn observe_backup(
+    observer: &Observer,
+    backup: &RivvenBackup,
+    now: DateTime<Utc>,
+) -> Result<(BackupView, Vec<String>), ObserveError> {
+    let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
+    let noted = LastBackup::of(backup, now);
+    let object = names::backup(name);
+    let cron_job = observer.caches.cron_jobs.get(namespace, &object);
+    let cron_job = cron_job.filter(|live| is_controlled(live.meta(), uid));
+    let job = observer.caches.jobs.get(namespace, &object);
+    let job = job.filter(|live| is_controlled(live.meta(), uid));
+    let owners = [
+        Some(uid),
+        cron_job
+            .as_deref()
+            .and_then(|live| live.meta().uid.as_deref()),
+    ];
+    let runs = runs_since(observer, namespace, name, &owners, noted.as_ref(), now);
+    let newest = runs.success.as_ref().or(noted.as_ref());
+    let protected = newest
+        .map(|last| last.protected.clone())
+        .unwrap_or_default();
+
+    let progress = read_progress(observer, runs.running.as_deref()).await;
+    let mut observation = fsm::Observation {
+        recorded: backup
+            .status
+            .as_ref()
+            .and_then(|status| status.phase)
+            .map(Into::into),
+        deletion: backup.metadata.deletion_timestamp.is_some(),
+        requested: fsm::RequestedSpec {
+            suspended: spec.suspend,
+            problems: spec.problems(name),
+            unsupported: archive_unsupported(observer, namespace, &spec.cluster_ref.name),
+        },
+        // The records of a broker that refuses writes can still be saved.
+        cluster: canary::referred_despite(
+            observer,
+            namespace,
+            &spec.cluster_ref,
+            &[
+                Reason::RecordsGone,
+                Reason::MembershipLost,
+                Reason::WritesRefused,
+            ],
+        ),
+        prerequisites: archive_prerequisites(observer, namespace, &spec.destination).await?,
+        objects: Vec::new(),
+        noted: noted.map(|last| last.success),
+        unnoted: runs.success.map(|last| last.success),
+        failed: runs.failed.map(|pod| pod::facts(&pod)),
+        running: runs.running.map(|pod| pod::facts(&pod)),
+        due: None,
+    };
+    let last = observation.last();
+
+    // The first backup is made at once, so that its user sees whether it can be made. Kubernetes
+    // makes the others by itself, never while the first one is under way: whoever prunes an
+    // archive must be alone.
+    let is_first = last.is_none() && cron_job.is_none();
+    let is_over = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
+    let input = render::Input {
+        name,
+        namespace,
+        uid,
+        spec,
+        image: observer.backup_image.as_deref().unwrap_or_default(),
+        since: &since(cron_job.as_deref(), spec, now),
+    };
+    let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
+    if spec.schedule.is_some() && is_over {
+        desired.insert(Object::CronJob, desired_cron_job(observer, backup, &input));
+        let found = cached_or_read(observer, &observer.caches.cron_jobs, namespace, &object);
+        live.extend(found.await?.map(|found| (Object::CronJob, found)));
+    } else if let Some(cron_job) = &cron_job {
+        let surplus = Presence::Surplus {
+            uid: cron_job.uid().unwrap_or_default(),
+        };
+        observation.objects.push((Object::CronJob, surplus));
+    }
+    if is_first && (!spec.suspend || job.is_some()) {
+        desired.insert(Object::Job, render::job(&input));
+        let found = cached_or_read(observer, &observer.caches.jobs, namespace, &object);
+        live.extend(found.await?.map(|found| (Object::Job, found)));
+    }
+    for (object, desired) in &desired {
+        let live = live.get(object);
+        let presence = match object {
+            Object::Job => of_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
+            Object::CronJob => compare_object(observer, desired, live, uid),
+        };
+        observation.objects.push((*object, presence));
+    }
+
+    let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
+    let after = |time| schedule::next(schedule?, &spec.time_zone, time);
+    let begun = cron_job.as_deref().and_then(noted_since);
+    observation.due =
+        begun.and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
+    let view = BackupView {
+        observation,
+        next: after(now),
+        progress,
+        desired,
+        live,
+    };
+    Ok((view, protected))
+}
+
+/// No restore point is deleted while the records of the cluster are gone.
+fn desired_cron_job(
+    observer: &Observer,
+    backup: &RivvenBackup,
+    input: &render::Input<'_>,
+) -> Value {
+    let mut spec = backup.spec.clone();
+    let cluster = observer
+        .caches
+        .clusters
+        .get(input.namespace, &spec.cluster_ref.name);
+    if cluster.is_some_and(|cluster| cluster.0.as_ref().is_ok_and(canary::are_records_gone)) {
+        spec.retention = Retention::default();
+    }
+    render::confirming(
+        &render::Input {
+            spec: &spec,
+            ..*input
+        },
+        &confirmed_losses(backup),
+    )
+}
+
+/// What became of the pods since the success that is `noted`, of Jobs that one of the `owners`
+/// controls.
+fn runs_since(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+    owners: &[Option<&str>],
+    noted: Option<&LastBackup>,
+    now: DateTime<Utc>,
+) -> Runs {
+    let is_labelled = |meta: &ObjectMeta| {
+        meta.labels
+            .iter()
+            .flatten()
+            .any(|(k, v)| k == names::BACKUP && v == name)
+    };
+    let jobs = observer.caches.jobs.select(namespace, |job| {
+        is_labelled(job.meta())
+            && owners
+                .iter()
+                .flatten()
+                .any(|owner| is_controlled(job.meta(), owner))
+    });
+    let jobs: BTreeSet<&str> = jobs
+        .iter()
+        .filter_map(|job| job.meta().uid.as_deref())
+        .collect();
+    let mut runs = Runs::default();
+    let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
+    for pod in pods_of_jobs(observer, namespace, &jobs) {
+        match outcome(&pod) {
+            Attempt::Succeeded(end) => {
+                if let Some(success) = success(end)
+                    .checked(now)
+                    .filter(|last| is_new(last.success.at))
+                {
+                    (runs.success, runs.failed) = (Some(success), None);
+                }
+            }
+            Attempt::Failed(end) => {
+                let ended = end.and_then(|end| end.finished_at.as_ref()).map(pod::time);
+                if ended.is_none_or(is_new) {
+                    runs.failed = Some(pod);
+                }
+            }
+            Attempt::Disrupted => {}
+            Attempt::Running => runs.running = Some(pod),
+        }
+    }
+    runs
+}
+
+/// What a pod that ended well has saved. Of one that does not say, the times are known.
+fn success(end: &ContainerStateTerminated) -> LastBackup {
+    let time = |time: &Option<_>| time.as_ref().map(pod::time).unwrap_or_default();
+    let said: Option<Said> = end
+        .message
+        .as_deref()
+        .and_then(|said| serde_json::from_str(said).ok());
+    let until = said.as_ref().and_then(|said| point_time(&said.point));
+    let success = Success {
+        until: until.unwrap_or_else(|| time(&end.started_at)),
+        at: time(&end.finished_at),
+        records: said.as_ref().map_or(0, |said| said.records),
+        bytes: said.as_ref().map_or(0, |said| said.bytes),
+        gaps: said.as_ref().map_or(0, |said| said.gaps),
+        new_gaps: 0,
+    };
+    let protected = said.map(|said| said.protected).unwrap_or_default();
+    LastBackup { success, protected }
+}
+
+fn noted_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
+    let noted = cron_job.annotations().get(names::SINCE)?;
+    Some(DateTime::parse_from_rfc3339(noted).ok()?.to_utc())
+}
+
+/// Since when the CronJob has had its schedule: what was not due before is not overdue.
+fn since(cron_job: Option<&CronJob>, spec: &RivvenBackupSpec, now: DateTime<Utc>) -> String {
+    let is_same = |live: &&CronJob| {
+        live.spec.as_ref().is_some_and(|live| {
+            Some(&live.schedule) == spec.schedule.as_ref()
+                && live.time_zone.as_ref() == Some(&spec.time_zone)
+                && live.suspend.unwrap_or(false) == spec.suspend
+        })
+    };
+    let noted = cron_job.filter(is_same).and_then(noted_since);
+    noted
+        .filter(|since| *since <= now + CLOCK_SKEW)
+        .unwrap_or(now)
+        .to_rfc3339_opts(SecondsFormat::Secs, true)
+}

@@ -1,0 +1,42 @@
+//! Builds the status of a backup.
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::{Decision, backup};
+
+use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
+use crate::k8s::remembered;
+use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
+
+/// The status of a backup. `next`: when the next one begins.
+pub fn backup(
+    object: &RivvenBackup,
+    seen: &backup::Observation,
+    (next, progress): (Option<DateTime<Utc>>, Option<u8>),
+    decision: &Decision<backup::Step>,
+    now: DateTime<Utc>,
+) -> RivvenBackupStatus {
+    let (before, last) = (object.status.as_ref(), seen.last());
+    let last = last.as_ref();
+    RivvenBackupStatus {
+        phase: Some(decision.phase.into()),
+        reason: Some(decision.reason.as_str().to_owned()),
+        message: Some(decision.message.clone()),
+        observed_generation: object.metadata.generation,
+        progress: progress.map(hundredths),
+        last_success: last.map(|last| kubernetes_time(last.at)),
+        recoverable_until: last.map(|last| kubernetes_time(last.until)),
+        next: next.map(kubernetes_time),
+        records: last.map(|last| last.records),
+        bytes: last.map(|last| last.bytes),
+        gaps: last.map(|last| last.gaps),
+        conditions: conditions(
+            decision,
+            before.map_or(&[], |s| s.conditions.as_slice()),
+            object.metadata.generation,
+            &kubernetes_time(now),
+        ),
+        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        remembered: remembered::of(object.annotations()),
+    }
+}

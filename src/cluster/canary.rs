@@ -1,0 +1,30 @@
+//! Writes a record to the canary topic of each cluster, and triggers a reconcile when the outcome
+//! changes. A controller of its own, because a whole reconcile may read from the API server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::core::DeserializeGuard;
+use kube::runtime::controller::Action;
+use tracing::debug;
+
+use crate::api::RivvenCluster;
+use crate::reconcile::context::{Context, ReconcileError};
+use crate::shared::canary::write;
+
+/// A refused write is reported within a minute.
+const EVERY: Duration = Duration::from_secs(45);
+
+pub(crate) async fn reconcile(
+    object: Arc<DeserializeGuard<RivvenCluster>>,
+    ctx: Arc<Context>,
+) -> Result<Action, ReconcileError> {
+    if let Ok(cluster) = &object.0
+        && !cluster.spec.paused
+        && cluster.metadata.deletion_timestamp.is_none()
+        && let Err(error) = write(&ctx, cluster).await
+    {
+        debug!(%error, "the canary topic was not written");
+    }
+    Ok(Action::requeue(EVERY))
+}

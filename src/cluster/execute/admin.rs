@@ -1,0 +1,135 @@
+//! Runs the steps that are requests to the brokers' admin API.
+
+use rivven_fsm::cluster::{Leadership, Step, members};
+
+use crate::broker::{self, BrokerAddress, Brokers, Member, Token};
+use crate::cluster::observe::ClusterView;
+use crate::k8s::write::error::StepError;
+use crate::names;
+
+/// Tells one broker of all. If the cluster was formed meanwhile, the broker refuses, and the next
+/// reconcile sees it.
+pub(super) async fn bootstrap(
+    view: &ClusterView,
+    brokers: &Brokers,
+    founder: u32,
+) -> Result<String, StepError> {
+    let (Some((_, address)), Some(token)) = (view.members.get(founder as usize), &view.token)
+    else {
+        return Err(StepError::Internal(
+            "a bootstrap was decided without a broker or its token".to_owned(),
+        ));
+    };
+    let wanted = view.members.iter().take(view.observation.replicas as usize);
+    let members: Vec<Member> = wanted.map(|(member, _)| member.clone()).collect();
+    brokers.bootstrap(address, token, &members).await?;
+    Ok(format!(
+        "{} was told of {} members",
+        address.pod,
+        members.len()
+    ))
+}
+
+/// The controller's leader makes changes of members and replicas. If another broker leads by now,
+/// this one refuses, and the next reconcile sees it.
+pub(super) async fn at_leader(
+    cluster: &str,
+    view: &ClusterView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    let member = |ordinal: u32| view.members.get(ordinal as usize);
+    let (Some((_, leader)), Some(token)) = (
+        members::leader(&view.observation).and_then(member),
+        &view.token,
+    ) else {
+        return Err(StepError::Moved(
+            "no broker leads the controller".to_owned(),
+        ));
+    };
+    let nodes = |ordinals: &[u32]| -> Vec<String> {
+        ordinals.iter().map(|o| names::pod(cluster, *o)).collect()
+    };
+    let (outcome, note) = match step {
+        Step::AddLearner { ordinal } => {
+            let Some((joins, _)) = member(*ordinal) else {
+                return Err(StepError::Internal(format!(
+                    "broker {ordinal} was not looked at"
+                )));
+            };
+            (
+                brokers.add_learner(leader, token, joins).await,
+                format!("{} learns what the others know", joins.node_id),
+            )
+        }
+        Step::ChangeVoters { voters } => {
+            let voters = nodes(voters);
+            (
+                brokers.change_voters(leader, token, &voters).await,
+                format!("the voters are {}", voters.join(", ")),
+            )
+        }
+        Step::TransferController { to } => {
+            let to = names::pod(cluster, *to);
+            (
+                brokers.transfer_controller(leader, token, &to).await,
+                format!("{} hands over to {to}", leader.pod),
+            )
+        }
+        Step::ElectLeaders { leaders } => {
+            let outcome = elect_leaders(brokers, leader, token, cluster, leaders).await;
+            (
+                outcome,
+                format!("{} partitions were given other leaders", leaders.len()),
+            )
+        }
+        Step::Reassign {
+            topic,
+            partition,
+            replicas,
+        } => {
+            let replicas = nodes(replicas);
+            let note = format!("{topic}/{partition} is on {}", replicas.join(", "));
+            (
+                brokers
+                    .reassign(leader, token, (topic, *partition), &replicas)
+                    .await,
+                note,
+            )
+        }
+        other => {
+            return Err(StepError::Internal(format!(
+                "{} is no step for a leader",
+                other.name()
+            )));
+        }
+    };
+    match outcome {
+        Ok(()) => Ok(note),
+        // A broker that has much to learn takes its time: the next look sees how far it is, and
+        // nothing is called twice.
+        Err(broker::Error::Timeout(limit)) => Ok(format!("{note}; not answered within {limit:?}")),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn elect_leaders(
+    brokers: &Brokers,
+    leader: &BrokerAddress,
+    token: &Token,
+    cluster: &str,
+    leaders: &[Leadership],
+) -> Result<(), broker::Error> {
+    for leadership in leaders {
+        let partition = (leadership.topic.as_ref(), leadership.partition);
+        brokers
+            .elect_leader(
+                leader,
+                token,
+                partition,
+                &names::pod(cluster, leadership.to),
+            )
+            .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! The writes for the canary topic.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Api, ResourceExt};
+use rivven_fsm::cluster::canary::{self, State};
+use serde_json::json;
+
+use crate::api::RivvenCluster;
+use crate::broker::{Brokers, CanaryTopic};
+use crate::cluster::observe::ClusterView;
+use crate::k8s::pod;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+use crate::shared::canary::{Annotation, recorded};
+
+pub(super) async fn create_canary(
+    executor: &Executor,
+    cluster: &RivvenCluster,
+    view: &ClusterView,
+    brokers: &Brokers,
+    container: &str,
+) -> Result<String, StepError> {
+    let Some((_, address)) = view.members.first() else {
+        return Err(StepError::Internal("the cluster has no broker".to_owned()));
+    };
+    if recorded(cluster).created {
+        // Closes the race with a watch that is behind: the topic may be missing because another
+        // container has started on an empty volume.
+        let live = Api::<Pod>::namespaced(executor.client.clone(), &address.namespace)
+            .get_opt(&address.pod)
+            .await?;
+        if live.as_ref().and_then(pod::incarnation) != Some(container) {
+            return Err(StepError::Moved("the broker has restarted".to_owned()));
+        }
+    }
+    let topic = CanaryTopic {
+        brokers: brokers.clone(),
+        address: address.clone(),
+        container_id: container.to_owned(),
+        name: canary::topic(&cluster.uid().unwrap_or_default()),
+    };
+    // The next reconcile reports a disk that fails. Without its canary a broker still serves.
+    topic
+        .create()
+        .await
+        .map_err(|error| StepError::Moved(error.to_string()))?;
+    Ok(format!("topic {} created", topic.name))
+}
+
+/// With the `resourceVersion`, so that it cannot undo a person's confirmation of a loss.
+pub(crate) async fn record_canary(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    state: &State,
+) -> Result<String, StepError> {
+    executor.may_write()?;
+    let annotation = json!(Annotation {
+        cluster: cluster.uid(),
+        state: state.clone()
+    })
+    .to_string();
+    let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": { names::CANARY: annotation } });
+    executor.write_metadata(cluster, metadata).await?;
+    Ok(format!("annotation {} updated", names::CANARY))
+}

@@ -1,0 +1,401 @@
+//! The steps of a cluster.
+
+mod admin;
+pub(crate) mod canary;
+mod races;
+
+use chrono::SecondsFormat;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Patch, PatchParams, PropagationPolicy};
+use kube::{Api, ResourceExt};
+use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
+use rivven_fsm::cluster::canary::State;
+use rivven_fsm::cluster::{Object, Restored, quantity};
+use serde_json::{Value, json};
+
+use self::admin::{at_leader, bootstrap};
+use self::canary::{create_canary, record_canary};
+use self::races::{ensure_claims_not_deleted, ensure_size_not_requested};
+use super::moves;
+use super::observe::ClusterView;
+use super::observe::history::Halt;
+use crate::api::RivvenCluster;
+use crate::broker::{Brokers, Login};
+use crate::k8s::pod::APPLICATION;
+use crate::k8s::write::apply::{self, random_hex};
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Runs one step of a cluster. The answer is what was done, for a person.
+pub(crate) async fn cluster_step(
+    executor: &Executor,
+    cluster: &RivvenCluster,
+    view: &ClusterView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
+            executor.may_write()?
+        }
+        _ => executor.may_act().await?,
+    }
+    ensure_claims_not_deleted(
+        executor,
+        &cluster.namespace().unwrap_or_default(),
+        view,
+        step,
+    )
+    .await?;
+    let outcome = run_step(executor, cluster, view, brokers, step).await;
+    remember_outcome(executor, step, outcome)
+}
+
+#[allow(
+    clippy::too_many_lines,
+    reason = "a list of steps and of how each is done"
+)]
+async fn run_step(
+    executor: &Executor,
+    cluster: &RivvenCluster,
+    view: &ClusterView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = cluster.name_any();
+    match step {
+        Step::AddFinalizer => {
+            let mut cluster = cluster.clone();
+            if view.closed {
+                let marks = cluster.annotations_mut();
+                marks.insert(names::CLIENTS.to_owned(), "named".to_owned());
+            }
+            executor
+                .set_finalizer(&cluster, true)
+                .await
+                .map(|()| "finalizer added".to_owned())
+        }
+        Step::RemoveFinalizer => executor
+            .set_finalizer(cluster, false)
+            .await
+            .map(|()| "finalizer removed".to_owned()),
+        Step::Apply(object) => apply_object(executor, view, *object).await,
+        Step::DeleteObject { object, uid } => {
+            let live = view.live.get(object).unwrap_or(&Value::Null);
+            apply::delete(&executor.client, live, uid).await?;
+            let name = live["metadata"]["name"].as_str().unwrap_or_default();
+            Ok(format!("{} {name} deleted", object.kind()))
+        }
+        Step::CreateVolume => executor.write(view.volume.as_ref(), None, None).await,
+        Step::ReleaseVolume {
+            claim,
+            uid,
+            restored,
+        } => {
+            // No backup has the canary topic.
+            if cluster.annotations().contains_key(names::CANARY) {
+                record_canary(executor, &mut cluster.clone(), &State::default()).await?;
+            }
+            let mark = json!({ names::RESTORING: null });
+            let patch = json!({ "metadata": { "uid": uid, "annotations": mark } });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            let Restored { point, records } = restored;
+            // The pod that knows them may be gone.
+            let what = if point.is_empty() {
+                "the records of the backup".to_owned()
+            } else {
+                format!("{records} records of the restore point {point}")
+            };
+            Ok(format!("volume claim {claim} holds {what}"))
+        }
+        Step::AdoptVolume { claim, uid } => {
+            // All labels: the watches see it by them.
+            let mut labels = json!(names::labels(&name));
+            labels[names::CLUSTER_UID] = json!(cluster.uid());
+            let patch = json!({ "metadata": { "uid": uid, "labels": labels } });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            Ok(format!("volume claim {claim} adopted"))
+        }
+        Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
+        Step::CreateCanary { container } => {
+            create_canary(executor, cluster, view, brokers, container).await
+        }
+        Step::RecordCanary(state) => record_canary(executor, &mut cluster.clone(), state).await,
+        Step::MarkFormed => {
+            let mark = json!({ names::FORMED: cluster.uid() });
+            let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": mark } });
+            executor
+                .merge::<RivvenCluster>(&namespace, &name, patch)
+                .await?;
+            Ok("noted that the cluster was formed".to_owned())
+        }
+        Step::HaltRollout {
+            broker,
+            revision,
+            reason,
+            message,
+        } => {
+            halt_rollout(
+                executor,
+                &namespace,
+                &name,
+                view,
+                (*broker, revision),
+                &format!("{reason}: {message}"),
+            )
+            .await
+        }
+        Step::ExpandVolume { claim, uid, bytes } => {
+            ensure_size_not_requested(executor, &namespace, view, claim, *bytes).await?;
+            let at = view
+                .observation
+                .seen_at
+                .to_rfc3339_opts(SecondsFormat::Secs, true);
+            let asked = json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
+            let patch = json!({
+                "metadata": { "uid": uid, "annotations": asked },
+                "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
+            });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            Ok(format!(
+                "{} asked for of volume claim {claim}",
+                quantity(*bytes)
+            ))
+        }
+        Step::TryExpansion { claim, uid, bytes } => {
+            let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), &namespace);
+            let patch = json!({
+                "metadata": { "uid": uid },
+                "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
+            });
+            let dry = PatchParams {
+                dry_run: true,
+                ..PatchParams::default()
+            };
+            api.patch(claim, &dry, &Patch::Merge(patch)).await?;
+            Ok(format!(
+                "volume claim {claim} may have {}",
+                quantity(*bytes)
+            ))
+        }
+        Step::RecordGrowth { claim, uid, bytes } => {
+            let note = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
+            let patch = json!({ "metadata": { "uid": uid, "annotations": note } });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            let size = bytes.map_or_else(|| "what the spec says".to_owned(), quantity);
+            Ok(format!(
+                "noted on volume claim {claim} that volumes have {size}"
+            ))
+        }
+        Step::OrphanStatefulSet { uid } => {
+            let set = names::stateful_set(&name);
+            executor
+                .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Orphan))
+                .await?;
+            Ok(format!(
+                "StatefulSet {set} taken away from around its brokers; it is made anew"
+            ))
+        }
+        Step::Scale { uid, replicas } => {
+            let set = names::stateful_set(&name);
+            // By the version that was looked at: a larger one that somebody just asked for is
+            // not lowered unseen.
+            let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
+            let metadata =
+                json!({ "uid": uid, "resourceVersion": live["metadata"]["resourceVersion"] });
+            let patch = json!({ "metadata": metadata, "spec": { "replicas": replicas } });
+            executor
+                .merge::<StatefulSet>(&namespace, &set, patch)
+                .await?;
+            Ok(format!("StatefulSet {set} scaled to {replicas}"))
+        }
+        Step::DeletePod { ordinal, uid } => {
+            let pod = names::pod(&name, *ordinal);
+            executor.delete::<Pod>(&namespace, &pod, uid, None).await?;
+            Ok(format!("pod {pod}, which no StatefulSet keeps, is stopped"))
+        }
+        Step::RecordMoves { moves } => {
+            let note = if moves.is_empty() {
+                Value::Null
+            } else {
+                json!(moves::text(moves))
+            };
+            // With the version: a note that was made from a view of the past must not replace a
+            // later one.
+            let version = cluster.resource_version();
+            let metadata = json!({ "uid": cluster.uid(), "resourceVersion": version, "annotations": { names::MOVES: note } });
+            executor
+                .merge::<RivvenCluster>(&namespace, &name, json!({ "metadata": metadata }))
+                .await?;
+            Ok(format!(
+                "noted that {} replicas are on the move",
+                moves.len()
+            ))
+        }
+        Step::RecordEmpty { claim, uid, since } => {
+            let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
+            let patch =
+                json!({ "metadata": { "uid": uid, "annotations": { names::EMPTY_SINCE: since } } });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            Ok(format!(
+                "noted on volume claim {claim} whether its broker is empty"
+            ))
+        }
+        Step::AddLearner { .. }
+        | Step::ChangeVoters { .. }
+        | Step::TransferController { .. }
+        | Step::ElectLeaders { .. }
+        | Step::Reassign { .. } => {
+            let outcome = at_leader(&name, view, brokers, step).await;
+            // Earlier answers are outdated, whether the call took effect or its reply was lost.
+            brokers
+                .ask_anew(view.members.iter().map(|(_, address)| address))
+                .await;
+            outcome
+        }
+        Step::RestartPod { ordinal, uid } => {
+            let pod = names::pod(&name, *ordinal);
+            executor.evict(&namespace, &pod, uid).await?;
+            Ok(format!(
+                "pod {pod} evicted; it restarts at the wanted revision"
+            ))
+        }
+        Step::DeleteStatefulSet { uid } => {
+            // Foreground: the set stays until its pods are gone, so "the set is gone" means
+            // that the brokers stopped.
+            let set = names::stateful_set(&name);
+            executor
+                .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Foreground))
+                .await?;
+            Ok(format!("StatefulSet {set} deleted; its brokers stop first"))
+        }
+        Step::KeepVolume { claim, uid } => {
+            let patch = json!({ "metadata": { "uid": uid, "labels": { APPLICATION: null } } });
+            executor
+                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
+                .await?;
+            Ok(format!(
+                "volume claim {claim} stays, and no application claims it"
+            ))
+        }
+        Step::DeleteVolume { claim, uid } => {
+            executor
+                .delete::<PersistentVolumeClaim>(&namespace, claim, uid, None)
+                .await?;
+            Ok(format!("volume claim {claim} deleted"))
+        }
+    }
+}
+
+/// Notes on the StatefulSet that the rollout of its template was halted.
+async fn halt_rollout(
+    executor: &Executor,
+    namespace: &str,
+    cluster: &str,
+    view: &ClusterView,
+    (broker, revision): (u32, &str),
+    why: &str,
+) -> Result<String, StepError> {
+    let halt = Halt {
+        template: view.template.clone(),
+        revision: revision.to_owned(),
+        broker,
+        message: format!(
+            "the rollout was halted, and the last spec that every broker ran well on is in force: {why}"
+        ),
+    };
+    let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
+    // By the version that was looked at: the template must still be the one that is said to be
+    // broken.
+    let metadata = json!({
+        "uid": live["metadata"]["uid"],
+        "resourceVersion": live["metadata"]["resourceVersion"],
+        "annotations": { names::HALTED: json!(halt).to_string() },
+    });
+    let patch = json!({ "metadata": metadata });
+    executor
+        .merge::<StatefulSet>(namespace, &names::stateful_set(cluster), patch)
+        .await?;
+    Ok(halt.message)
+}
+
+async fn apply_object(
+    executor: &Executor,
+    view: &ClusterView,
+    object: Object,
+) -> Result<String, StepError> {
+    let secret = match object {
+        Object::AuthSecret => Some(keys(view)?),
+        _ => None,
+    };
+    let remains = match object {
+        Object::StatefulSet => replaced(view),
+        _ => None,
+    };
+    let live = view.live.get(&object).or(remains.as_ref());
+    executor
+        .write(view.desired.get(&object), live, secret)
+        .await
+}
+
+/// What is left of a StatefulSet that is being replaced.
+fn replaced(view: &ClusterView) -> Option<Value> {
+    let map = view.desired.get(&Object::ConfigMap)?;
+    let note = map["metadata"]["annotations"][names::REPLACED].as_str()?;
+    serde_json::from_str(note).ok()
+}
+
+/// The content of the operator's own Secret of a cluster: the token, made once, and its login where
+/// brokers have users.
+fn keys(view: &ClusterView) -> Result<Value, StepError> {
+    let token = view
+        .token
+        .as_ref()
+        .map_or_else(random_hex, |token| Ok(token.text().to_owned()))?;
+    let mut keys = json!({ names::TOKEN_KEY: token });
+    if let Some((username, password)) = view.login.as_ref().map(Login::parts) {
+        keys[names::USERNAME_KEY] = json!(username);
+        keys[names::PASSWORD_KEY] = json!(password);
+    }
+    Ok(keys)
+}
+
+pub(crate) type Outcome = Result<String, StepError>;
+
+/// Remembers what became of a step of a cluster.
+pub(super) fn remember_outcome(executor: &Executor, step: &Step, outcome: Outcome) -> Outcome {
+    match (step, outcome) {
+        // A volume that may not grow holds only its own growth up.
+        (ExpandVolume { uid, bytes, .. } | TryExpansion { uid, bytes, .. }, Err(error))
+            if error.is_refusal() =>
+        {
+            executor.refusals.note(uid, *bytes, error.to_string());
+            Err(StepError::Noted(error.to_string()))
+        }
+        (RestartPod { uid, .. }, Err(StepError::Held(words))) => {
+            executor.refusals.note_held(uid, words.clone());
+            Err(StepError::Held(words))
+        }
+        (
+            ExpandVolume { uid, .. } | TryExpansion { uid, .. } | RestartPod { uid, .. },
+            Ok(done),
+        ) => {
+            executor.refusals.forget(uid);
+            Ok(done)
+        }
+        (_, outcome) => outcome,
+    }
+}

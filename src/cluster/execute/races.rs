@@ -1,0 +1,62 @@
+//! Reads volume claims from the API server before a step that a stale cache must not cause.
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::{Api, ResourceExt};
+use rivven_fsm::cluster::{Step, quantity};
+
+use crate::cluster::observe::ClusterView;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Closes the race between a volume claim that somebody has just deleted and a watch that is
+/// behind: the claim's records would go with the broker that the step stops.
+pub(super) async fn ensure_claims_not_deleted(
+    executor: &Executor,
+    namespace: &str,
+    view: &ClusterView,
+    step: &Step,
+) -> Result<(), StepError> {
+    let brokers = view.observation.brokers.iter();
+    let stopped = brokers.filter(|broker| broker.pod.is_some() && step.stops(broker.ordinal));
+    let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), namespace);
+    for claim in stopped
+        .filter_map(|broker| broker.claim.as_ref())
+        .filter(|claim| !claim.deleting)
+    {
+        let live = api.get_metadata_opt(&claim.name).await?;
+        if live.is_some_and(|live| live.metadata.deletion_timestamp.is_some()) {
+            return Err(StepError::Moved(format!(
+                "volume claim {} was deleted",
+                claim.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Closes the race between a request for a size and a watch that is behind: it would be made
+/// again, and seem to be of a later time.
+pub(super) async fn ensure_size_not_requested(
+    executor: &Executor,
+    namespace: &str,
+    view: &ClusterView,
+    claim: &str,
+    bytes: u64,
+) -> Result<(), StepError> {
+    let mut seen = view.observation.claims();
+    if seen.any(|seen| seen.name == claim && seen.asked == Some(bytes)) {
+        // It is asked for once more, as a person has changed the request or it was refused.
+        return Ok(());
+    }
+    let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), namespace);
+    let live = api.get_metadata_opt(claim).await?;
+    let asked = live.and_then(|live| live.annotations().get(names::ASKED).cloned());
+    if asked == Some(bytes.to_string()) {
+        let size = quantity(bytes);
+        return Err(StepError::Moved(format!(
+            "{size} was asked for of volume claim {claim} already"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Observes the canary topic of a cluster, and the restore point to offer if records are lost.
+
+use kube::{Resource, ResourceExt};
+use rivven_fsm::cluster::canary::{Canary, Probe};
+use rivven_fsm::cluster::{Observation, Partitions};
+
+use crate::api::{RivvenBackup, RivvenCluster};
+use crate::k8s::key::ClusterKey;
+use crate::k8s::pod;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_pod;
+use crate::shared::canary::{recorded, topic};
+use crate::shared::last_backup::LastBackup;
+
+pub(crate) async fn observe(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    seen: &Observation,
+) -> Canary {
+    let key = ClusterKey::of(cluster);
+    let mut canary = Canary::default();
+    (canary.namespace, canary.name) = (key.namespace.to_owned(), key.name.to_owned());
+    canary.recorded = recorded(cluster);
+    // Brokers that form a cluster report a loss by their membership.
+    let is_standalone =
+        !seen.capabilities.clustering && seen.partitions == Partitions::Unreplicated;
+    let is_up = seen
+        .broker(0)
+        .is_some_and(|broker| !broker.is_unavailable());
+    if (is_standalone || canary.recorded.created)
+        && is_up
+        && seen.deletion.is_none()
+        && let Some(target) = topic(observer, cluster).await
+    {
+        let started_at = broker_pod(observer, key, 0)
+            .as_deref()
+            .and_then(pod::started_at);
+        let (topic, refusal) = target.find().await;
+        canary.probe = Some(Probe {
+            container: target.container_id,
+            started_at: started_at.unwrap_or(seen.seen_at),
+            topic,
+            refusal,
+        });
+    }
+    let lost_at = canary.state().lost_at.unwrap_or(seen.seen_at);
+    let point = |backup: &RivvenBackup| {
+        let last = LastBackup::of(backup, seen.seen_at)?;
+        Some((backup.name_any(), last.point_before(lost_at)?))
+    };
+    let backups = observer.caches.backups.select(key.namespace, |backup| {
+        backup.meta().deletion_timestamp.is_none()
+            && backup
+                .0
+                .as_ref()
+                .is_ok_and(|backup| backup.spec.cluster_ref.name == key.name)
+    });
+    let points = backups
+        .iter()
+        .filter_map(|backup| point(backup.0.as_ref().ok()?));
+    canary.restore_point = points.max_by_key(|(backup, point)| (point.clone(), backup.clone()));
+    canary
+}

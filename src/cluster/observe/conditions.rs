@@ -1,0 +1,49 @@
+//! Observes what a cluster reports by conditions alone, without a change of phase.
+
+use kube::ResourceExt;
+use rivven_fsm::cluster::Observation;
+use rivven_fsm::retention::Enforcement;
+
+use crate::api::{RivvenCluster, RivvenTopic};
+use crate::k8s::caches::progress::place;
+use crate::k8s::key::ClusterKey;
+use crate::observer::Observer;
+use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
+use crate::shared::cluster_ref::unreadable_scopes;
+
+/// What is told of a cluster's retention, where it is the operator's to enforce.
+pub(crate) fn retention_status(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    observed: &Observation,
+) -> Option<Enforcement> {
+    let able = &observed.capabilities;
+    let spec = accepted_spec(observer, ClusterKey::of(cluster)).filter(|_| is_ours(able))?;
+    let told = observer
+        .retention_outcomes
+        .lock()
+        .get(&cluster.uid()?)
+        .cloned()
+        .unwrap_or_default();
+    let failure = told.failure.or_else(|| {
+        let unread = unreadable_scopes::<RivvenTopic>(observer, &cluster.namespace()?, &cluster.name_any());
+        let place = place(unread.first()?);
+        Some(format!(
+            "a RivvenTopic in {place} may manage a topic that no other does, and the operator cannot read it"
+        ))
+    });
+    Some(Enforcement {
+        scope: scope(&spec),
+        segment_bytes: spec.config.log_segment_bytes.try_into().unwrap_or(0),
+        volume_bytes: observed.storage_bytes,
+        fewest_bytes: told.fewest_bytes,
+        failure,
+    })
+}
+
+/// What the spec in force asks for although this installation does not allow it.
+pub(crate) fn not_allowed_in_force(observer: &Observer, cluster: &RivvenCluster) -> Vec<String> {
+    let spec = accepted_spec(observer, ClusterKey::of(cluster));
+    spec.map(|spec| observer.allowed.refused_of_cluster(&spec))
+        .unwrap_or_default()
+}

@@ -1,0 +1,69 @@
+//! Who refers to a cluster: it is not deleted before them.
+
+use kube::ResourceExt;
+
+use crate::api::{RivvenConnect, RivvenTopic};
+use crate::k8s::caches::progress::place;
+use crate::k8s::key::ClusterKey;
+use crate::observer::Observer;
+use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
+
+/// How many are named. A status that takes more than the API server stores would hold the deletion
+/// up.
+const NAMED: usize = 10;
+
+/// Topics and connects that refer to a cluster, and may, as `Kind namespace/name`, and where
+/// there may be more that cannot be read.
+pub(super) fn list_dependents(observer: &Observer, cluster: ClusterKey<'_>) -> Vec<String> {
+    let target = (cluster.namespace, cluster.name);
+    let may = |namespace: &str| may_refer(observer, cluster.namespace, cluster.name, namespace);
+    let mut topics = observer.caches.topic_names.of(Some(target));
+    topics.retain(|(namespace, name)| {
+        may(namespace) && observer.caches.topics.get(namespace, name).is_some()
+    });
+    let topics = topics
+        .iter()
+        .map(|(namespace, name)| format!("RivvenTopic {namespace}/{name}"));
+
+    let refers = |connect: &RivvenConnect| {
+        connect
+            .spec
+            .cluster_ref
+            .target(connect.metadata.namespace.as_deref().unwrap_or_default())
+            == target
+    };
+    let mut connects = observer
+        .caches
+        .connects
+        .select_all(|connect| connect.0.as_ref().is_ok_and(refers));
+    connects.retain(|connect| may(&connect.namespace().unwrap_or_default()));
+    let connects = connects.iter().map(|connect| {
+        format!(
+            "RivvenConnect {}/{}",
+            connect.namespace().unwrap_or_default(),
+            connect.name_any()
+        )
+    });
+
+    let mut all: Vec<String> = topics.chain(connects).collect();
+    all.sort();
+    if all.len() > NAMED {
+        let others = all.len() - NAMED;
+        all.truncate(NAMED);
+        all.push(format!("{others} more"));
+    }
+    let mut unread = unreadable_scopes::<RivvenTopic>(observer, cluster.namespace, cluster.name);
+    unread.extend(unreadable_scopes::<RivvenConnect>(
+        observer,
+        cluster.namespace,
+        cluster.name,
+    ));
+    unread.sort();
+    unread.dedup();
+    all.extend(
+        unread
+            .iter()
+            .map(|scope| format!("whatever does in {}, which cannot be read", place(scope))),
+    );
+    all
+}

@@ -1,0 +1,244 @@
+//! Second stage: what the specs of a cluster refer to. Brokers read it when they start, so they
+//! restart when it changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use rivven_fsm::cluster::Prerequisite;
+use serde_json::{Value, json};
+
+use super::certificate::Verdict;
+use crate::api::{RivvenClusterSpec, TlsSpec};
+use crate::broker::Certificate;
+use crate::k8s::compare;
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ClusterKey;
+use crate::k8s::read::read_named;
+use crate::k8s::read_cache::Key;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::certificate::{Lack, cached_certificate};
+use crate::shared::credentials::{Users, read_users};
+
+type ReadCertificate = Result<Arc<Certificate>, Lack>;
+
+/// What specs refer to, as it was read. What could not be read is here as well, with the reason.
+#[derive(Default)]
+pub(super) struct References<'a> {
+    /// By the settings that name them. `None`: brokers serve none.
+    certificates: Vec<(&'a TlsSpec, Option<ReadCertificate>)>,
+    /// By the Secret.
+    users: BTreeMap<&'a str, Result<Arc<Users>, Lack>>,
+    /// The hash of the rules of who may do what, by the ConfigMap. `None`: there is no such
+    /// ConfigMap.
+    rules: BTreeMap<&'a str, Result<Option<String>, ObserveError>>,
+    /// What could not be read is taken to exist.
+    trusts: bool,
+}
+
+pub(super) async fn read_references<'a>(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
+) -> References<'a> {
+    let mut read = References {
+        trusts: observer.trusts,
+        ..References::default()
+    };
+    for spec in specs {
+        if !read.certificates.iter().any(|(tls, _)| **tls == spec.tls) {
+            read.certificates.push((
+                &spec.tls,
+                cached_certificate(observer, cluster, &spec.tls).await,
+            ));
+        }
+        if let Some(name) = spec.users().filter(|name| !read.users.contains_key(name)) {
+            read.users
+                .insert(name, read_users(observer, cluster.namespace, name).await);
+        }
+        if let Some(name) = spec.rules().filter(|name| !read.rules.contains_key(name)) {
+            read.rules
+                .insert(name, rules_hash(observer, cluster.namespace, name).await);
+        }
+    }
+    read
+}
+
+/// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
+/// read counts for some minutes.
+async fn rules_hash(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<String>, ObserveError> {
+    let key = Key::shared(namespace, format!("ConfigMap {name}"));
+    let seen = observer.read_cache.get::<String>(&key);
+    if seen.is_some() {
+        return Ok(seen);
+    }
+    let Some(map) = read_named::<ConfigMap>(observer, namespace, name).await? else {
+        return Ok(None);
+    };
+    let hash = compare::hash(&json!([map.data, map.binary_data]));
+    observer.read_cache.insert(key, hash.clone(), 0);
+    Ok(Some(hash))
+}
+
+impl References<'_> {
+    /// The certificate that a spec names, if any.
+    pub(super) fn certificate(&self, spec: &RivvenClusterSpec) -> Option<&ReadCertificate> {
+        self.certificates
+            .iter()
+            .find(|(tls, _)| **tls == spec.tls)?
+            .1
+            .as_ref()
+    }
+
+    /// The users that a spec names, if any.
+    pub(super) fn users(&self, spec: &RivvenClusterSpec) -> Option<&Result<Arc<Users>, Lack>> {
+        self.users.get(spec.users()?)
+    }
+
+    /// What must exist for a spec, whose certificate was judged before.
+    pub(super) fn prerequisites(
+        &self,
+        spec: &RivvenClusterSpec,
+        certificate: &Verdict,
+    ) -> Vec<Prerequisite> {
+        let users = self
+            .users(spec)
+            .and_then(|users| users.as_ref().err())
+            .map(Lack::prerequisite);
+        let rules = spec.rules().and_then(|name| {
+            let present = self.rules.get(name)?.as_ref().ok().map(Option::is_some);
+            Some(Prerequisite {
+                what: format!("ConfigMap {name}"),
+                present,
+            })
+        });
+        let mut all: Vec<_> = certificate
+            .missing
+            .clone()
+            .into_iter()
+            .chain(users)
+            .chain(rules)
+            .collect();
+        for prerequisite in all.iter_mut().filter(|_| self.trusts) {
+            prerequisite.present.get_or_insert(true);
+        }
+        all
+    }
+
+    /// The hashes of users and rules, as templates carry them. Of what is missing or could not be
+    /// read it is the hash that the live template has: no broker restarts because a Secret or a
+    /// ConfigMap is away for a moment.
+    pub(super) fn hashes(&self, set: Option<&Value>) -> BTreeMap<String, String> {
+        let rules = self.rules.iter().filter_map(|(name, rules)| {
+            let hash = rules.as_ref().ok().cloned().flatten();
+            let hash = hash.or_else(|| carried(set?, "/configMap/name", name, names::RULES))?;
+            Some(((*name).to_owned(), hash))
+        });
+        let users = self.users.iter().filter_map(|(name, users)| {
+            let hash = users.as_ref().ok().map(|users| users.hash.clone());
+            let hash = hash.or_else(|| carried(set?, "/secret/secretName", name, names::USERS))?;
+            Some((names::users_file(name), hash))
+        });
+        rules.chain(users).collect()
+    }
+}
+
+/// The hash that the template of a StatefulSet carries, if it is of what a volume has from this
+/// object.
+fn carried(set: &Value, source: &str, name: &str, annotation: &str) -> Option<String> {
+    let template = set.pointer("/spec/template")?;
+    let volumes = template.pointer("/spec/volumes")?.as_array()?;
+    volumes
+        .iter()
+        .find(|volume| volume.pointer(source).is_some_and(|found| found == name))?;
+    Some(
+        template["metadata"]["annotations"]
+            .get(annotation)?
+            .as_str()?
+            .to_owned(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use std::sync::{Arc, Mutex};
+
+    use kube::client::Body;
+
+    use super::*;
+    use crate::broker::{Access, Brokers};
+    use crate::k8s::caches::Caches;
+    use crate::k8s::read_cache::MAX_AGE;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_is_seen_in_time_and_what_is_away_changes_nothing() {
+        // What the API server answers: the content, or that there is none.
+        let content = Arc::new(Mutex::new(Some("a")));
+        let answers = content.clone();
+        let service = tower::service_fn(move |_: http::Request<Body>| {
+            let (code, body) = match *answers.lock().unwrap() {
+                Some(rule) => (
+                    200,
+                    json!({ "metadata": { "name": "rules" }, "data": { "rules.yaml": rule } }),
+                ),
+                None => (
+                    404,
+                    json!({ "kind": "Status", "status": "Failure", "reason": "NotFound", "message": "", "code": 404 }),
+                ),
+            };
+            let body = Body::from(body.to_string().into_bytes());
+            async move {
+                Ok::<_, std::convert::Infallible>(
+                    http::Response::builder().status(code).body(body).unwrap(),
+                )
+            }
+        });
+        let client = kube::Client::new(service, "ns");
+        let observer = Observer::new(
+            client,
+            Caches::default(),
+            Brokers::new(Access::Direct),
+            "cluster.local".to_owned(),
+        );
+        let auth = json!({ "enabled": true, "mechanism": "mtls", "rbac": { "enabled": true, "configMapName": "rules" } });
+        let spec: RivvenClusterSpec = serde_json::from_value(json!({ "auth": auth })).unwrap();
+        let cluster = ClusterKey {
+            namespace: "ns",
+            name: "x",
+            uid: "u",
+        };
+        let rules = async |set: Option<&Value>| {
+            read_references(&observer, cluster, [&spec])
+                .await
+                .hashes(set)
+        };
+        let first = rules(None).await;
+        assert_eq!(first.len(), 1);
+        *content.lock().unwrap() = Some("b");
+        assert_eq!(rules(None).await, first, "read a moment ago");
+        tokio::time::advance(MAX_AGE).await;
+        let second = rules(None).await;
+        assert_ne!(second, first);
+        *content.lock().unwrap() = None;
+        tokio::time::advance(MAX_AGE).await;
+        let live = |name: &str| {
+            let annotations = json!({ names::RULES: second["rules"] });
+            let volumes = json!([{ "name": "rbac", "configMap": { "name": name } }]);
+            json!({ "spec": { "template": { "metadata": { "annotations": annotations }, "spec": { "volumes": volumes } } } })
+        };
+        let (ours, others) = (live("rules"), live("others"));
+        assert_eq!(rules(Some(&ours)).await, second, "away for a moment");
+        assert_eq!(
+            rules(Some(&others)).await,
+            BTreeMap::new(),
+            "the hash of others is none of these"
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! Sixth stage, for a new cluster that begins with a backup: how far its volume is.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, PersistentVolumeClaim};
+use kube::ResourceExt;
+use rivven_fsm::cluster::{self as fsm, Object, Presence};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::admission::Chosen;
+use super::desired::Desired;
+use super::live::{cached_cluster_object, live_cluster_object};
+use super::objects::Compared;
+use super::stored::Stored;
+use crate::api::backup::RestoreFrom;
+use crate::cluster::render;
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs};
+use crate::k8s::pod;
+use crate::k8s::read::read_named;
+use crate::names;
+use crate::observer::Observer;
+
+/// What a pod says that has written a volume, as `rivven-backup restore --result` writes it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Said {
+    point: String,
+    records: u64,
+}
+
+/// How far the volume is, and the claim that is to be made.
+#[derive(Default)]
+pub(super) struct Restoring {
+    pub(super) restore: Option<fsm::Restore>,
+    pub(super) volume: Option<Value>,
+}
+
+/// Looks as long as no broker could have started. The Job is added to what is desired.
+pub(super) async fn observe_restore_job(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    chosen: &Chosen,
+    input: &render::Input<'_>,
+    desired: &mut Desired,
+    compared: &mut Compared,
+) -> Result<Restoring, ObserveError> {
+    let key = stored.key;
+    if stored.stateful_set.is_some() || !stored.has_finalizer() {
+        return Ok(Restoring::default());
+    }
+    let Some(set) = desired.objects.get(&Object::StatefulSet) else {
+        // A Job holds the volume that it writes, also from its cluster's deletion.
+        if let Some(job) = cached_cluster_object(observer, key, Object::RestoreJob)? {
+            let presence = of_job(None, Some(&job), key.uid);
+            compared.add(Object::RestoreJob, presence.map(|is| (is, Some(job))));
+        }
+        return Ok(Restoring::default());
+    };
+    let name = names::claim(key.name, 0);
+    let claim = match observer.caches.claims.get(key.namespace, &name) {
+        Some(cached) => Some(cached.as_ref().clone()),
+        None => read_named::<PersistentVolumeClaim>(observer, key.namespace, &name).await?,
+    };
+    let from = chosen.spec(stored).restore_from.as_ref();
+    let purpose = from.map(|from| render::restore::purpose(from, set));
+    let made_for = claim
+        .as_ref()
+        .and_then(|claim| claim.annotations().get(names::RESTORING));
+    let restore = match (&purpose, &claim, made_for) {
+        // Whatever is on a volume that exists is newer than any backup, or is the backup.
+        (None, _, None) | (Some(_), Some(_), None) => return Ok(Restoring::default()),
+        (None, _, Some(_)) => fsm::Restore::Abandoned,
+        (Some(_), None, _) => fsm::Restore::Wanted,
+        (Some(purpose), Some(_), Some(made_for)) if purpose != made_for => fsm::Restore::Outdated,
+        _ => fsm::Restore::Writing {
+            done: None,
+            failed: None,
+            running: None,
+        },
+    };
+    let input = render::Input {
+        spec: chosen.spec(stored),
+        ..*input
+    };
+    let is_written = matches!(restore, fsm::Restore::Writing { .. });
+    let job = from
+        .zip(claim.as_ref().filter(|_| is_written))
+        .map(|(from, claim)| restore_job(observer, &input, from, set, claim));
+    let volume = purpose.map(|purpose| render::restore::volume(&input, set, &purpose));
+    let live = live_cluster_object(observer, key, Object::RestoreJob).await?;
+    let presence = of_job(job.as_ref(), live.as_ref(), key.uid);
+    let restore = match (&presence, &live) {
+        (Some(Presence::Current), Some(live)) => restore_progress(observer, key.namespace, live),
+        _ => restore,
+    };
+    compared.add(Object::RestoreJob, presence.map(|is| (is, live)));
+    desired
+        .objects
+        .extend(job.map(|job| (Object::RestoreJob, job)));
+    Ok(Restoring {
+        restore: Some(restore),
+        volume,
+    })
+}
+
+fn restore_job(
+    observer: &Observer,
+    input: &render::Input<'_>,
+    from: &RestoreFrom,
+    set: &Value,
+    claim: &PersistentVolumeClaim,
+) -> Value {
+    let (uid, image) = (
+        claim.uid().unwrap_or_default(),
+        observer.backup_image.as_deref(),
+    );
+    render::restore::job(input, from, set, &uid, image.unwrap_or_default())
+}
+
+/// What became of the attempts of a Job.
+fn restore_progress(observer: &Observer, namespace: &str, job: &Value) -> fsm::Restore {
+    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let (mut done, mut failed, mut running) = (None, None, None);
+    for attempt in pods_of_jobs(observer, namespace, &BTreeSet::from([uid])) {
+        match outcome(&attempt) {
+            Attempt::Succeeded(end) => done = Some(restored(Some(end))),
+            Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),
+            Attempt::Running => running = Some(Box::new(pod::facts(&attempt))),
+            Attempt::Disrupted => {}
+        }
+    }
+    // Somebody may have deleted its pod.
+    let done = done.or_else(|| is_complete(job).then(|| restored(None)));
+    fsm::Restore::Writing {
+        done,
+        failed,
+        running,
+    }
+}
+
+fn restored(end: Option<&ContainerStateTerminated>) -> fsm::Restored {
+    let said = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
+    let Said { point, records } = said.unwrap_or_default();
+    fsm::Restored { point, records }
+}

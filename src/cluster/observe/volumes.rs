@@ -1,0 +1,143 @@
+//! Sixth stage, for the volumes: the claims of brokers that are yet to come, and how full volumes
+//! are.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use rivven_fsm::cluster::{self as fsm, Claim};
+
+use super::admission::Chosen;
+use super::stored::Stored;
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ClusterKey;
+use crate::k8s::read::read_named;
+use crate::k8s::{kubelets, pod};
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_pod;
+
+/// Adds what the spec in force needs to know of brokers: also of those of which nothing exists
+/// yet.
+pub(super) async fn add_volumes(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    chosen: &Chosen,
+    brokers: &mut Vec<fsm::Broker>,
+    now: DateTime<Utc>,
+) -> Result<(), ObserveError> {
+    let spec = chosen.spec(stored);
+    complete(brokers, spec.replicas);
+    add_rejections(observer, brokers, chosen.storage_bytes);
+    if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
+        find_claims(observer, stored, brokers, spec.replicas).await?;
+    }
+    measure_volumes(observer, stored, brokers, spec.auto_expand().is_some(), now).await;
+    Ok(())
+}
+
+/// What the API server refused or held back when it was asked for it last.
+fn add_rejections(observer: &Observer, brokers: &mut [fsm::Broker], storage_bytes: u64) {
+    for claim in brokers
+        .iter_mut()
+        .filter_map(|broker| broker.claim.as_mut())
+    {
+        claim.refused = observer.refusals.of(
+            &claim.uid,
+            fsm::storage::desired_request(claim, storage_bytes),
+        );
+    }
+    for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
+        pod.held = observer.refusals.held(&pod.uid);
+    }
+}
+
+/// A StatefulSet takes any claim of the name that it needs. So the claims of brokers that are
+/// yet to start are looked for, also where no watch shows them.
+async fn find_claims(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    brokers: &mut [fsm::Broker],
+    replicas: u32,
+) -> Result<(), ObserveError> {
+    let started = stored.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
+    for broker in brokers
+        .iter_mut()
+        .filter(is_to_start)
+        .filter(|broker| broker.claim.is_none())
+    {
+        broker.claim = unwatched_claim(observer, stored.key, broker.ordinal).await?;
+    }
+    Ok(())
+}
+
+/// How full the volumes are, where the operator may ask the kubelets. `needed`: volumes are to
+/// grow by themselves.
+async fn measure_volumes(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    brokers: &mut [fsm::Broker],
+    needed: bool,
+    now: DateTime<Utc>,
+) {
+    let Some(kubelets) = &observer.kubelets else {
+        let why =
+            "the operator may not ask the kubelets: volumeFigures.enabled of its chart is false";
+        for claim in brokers
+            .iter_mut()
+            .filter_map(|broker| broker.claim.as_mut())
+            .filter(|_| needed)
+        {
+            claim.usage = fsm::Usage::Unknown {
+                why: why.to_owned(),
+            };
+        }
+        return;
+    };
+    join_all(brokers.iter_mut().map(|broker| async {
+        let pod = broker_pod(observer, stored.key, broker.ordinal);
+        if let Some(claim) = broker.claim.as_mut().filter(|claim| claim.bound) {
+            claim.usage = kubelets.usage(&claim.name, pod.as_deref(), now).await;
+        }
+    }))
+    .await;
+}
+
+/// How soon a cluster is to be looked at again although nothing changed: no watch tells that a
+/// disk fills, or why a pod is not made.
+pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) -> Option<Duration> {
+    let runs = observed.brokers.iter().any(|broker| broker.pod.is_some());
+    let measured = observer
+        .kubelets
+        .is_some()
+        .then_some(kubelets::EVERY)
+        .filter(|_| runs);
+    measured
+        .into_iter()
+        .chain(observer.missed.looks_again_in(observed))
+        .min()
+}
+
+/// Every broker that should exist, and every one of which a pod or a claim does.
+fn complete(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
+    brokers.retain(|broker| {
+        broker.ordinal < replicas || broker.pod.is_some() || broker.claim.is_some()
+    });
+    let is_missing = |ordinal: &u32| brokers.iter().all(|broker| broker.ordinal != *ordinal);
+    let missing: Vec<u32> = (0..replicas).filter(is_missing).collect();
+    brokers.extend(missing.into_iter().map(fsm::Broker::unseen));
+    brokers.sort_by_key(|broker| broker.ordinal);
+}
+
+/// A volume claim that the watches do not show, as it lacks the operator's labels.
+pub(super) async fn unwatched_claim(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+) -> Result<Option<Claim>, ObserveError> {
+    let name = names::claim(cluster.name, ordinal);
+    let found = read_named::<PersistentVolumeClaim>(observer, cluster.namespace, &name).await?;
+    Ok(found.map(|claim| pod::claim(&claim, cluster.uid)))
+}

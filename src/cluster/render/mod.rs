@@ -1,0 +1,13 @@
+//! Desired Kubernetes objects of an accepted spec. Pure: nothing is asked, nothing is written.
+
+mod generation;
+pub(crate) mod image_check;
+mod input;
+mod objects;
+mod pod;
+pub(crate) mod restore;
+
+pub use generation::Generation;
+pub use input::{Input, Material};
+pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
+pub use pod::{NOTES, template};

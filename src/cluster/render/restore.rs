@@ -1,0 +1,109 @@
+//! What a new cluster begins with if it is restored: the volume of its first broker, and the Job that
+//! writes a backup to it.
+
+use serde_json::{Value, json};
+
+use super::input::Input;
+use super::pod;
+use crate::api::backup::RestoreFrom;
+use crate::k8s::metadata::{self, Owner};
+use crate::names;
+use crate::shared::archive_job::{self, RESULT, Run};
+
+/// How long the Job stays when it is done, for people who read its log.
+const KEPT: u32 = 7 * 24 * 3600;
+
+/// What a volume is made for: another backup, or another size, needs another one. `set` is the desired
+/// StatefulSet.
+pub fn purpose(from: &RestoreFrom, set: &Value) -> String {
+    let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
+    metadata::hash(&[json!([from, claim]).to_string().as_bytes()])
+}
+
+/// The volume claim as the StatefulSet would make it. It has no owner: records outlive
+/// their cluster.
+pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
+    let template = &set["spec"]["volumeClaimTemplates"][0];
+    let mut metadata = json!({
+        "name": names::claim(input.name, 0),
+        "namespace": input.namespace,
+        "labels": template["metadata"]["labels"],
+        "annotations": { names::RESTORING: purpose },
+    });
+    let annotations = template["metadata"]["annotations"].as_object();
+    for (key, value) in annotations.into_iter().flatten() {
+        metadata["annotations"][key] = value.clone();
+    }
+    json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template["spec"] })
+}
+
+/// The Job that writes the volume claim with this uid. Its pod runs where the broker can: many volumes
+/// cannot leave the node, or the zone, that first used them.
+pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
+    let owner = Owner {
+        kind: "RivvenCluster",
+        name: input.name,
+        namespace: input.namespace,
+        uid: input.uid,
+        inherited: &input.spec.inherited_metadata,
+    };
+    let labels = names::restore_labels(input.name);
+    let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
+    metadata["annotations"][names::SOURCE] = json!(metadata::hash(&[
+        purpose(from, set).as_bytes(),
+        claim.as_bytes()
+    ]));
+
+    let broker = &set["spec"]["template"]["spec"];
+    let mut options = vec![
+        ("--source", Some(archive_job::place(&from.source))),
+        ("--point", from.point.clone()),
+        ("--volume", Some(pod::DATA_DIR.to_owned())),
+        (
+            "--broker-version",
+            Some(input.spec.release().trim_start_matches('v').to_owned()),
+        ),
+        ("--result", Some(RESULT.to_owned())),
+    ];
+    options.extend(archive_job::topics(&from.topics));
+    let run = Run {
+        image,
+        archive: &from.source,
+        service_account: from.service_account_name.as_deref(),
+        security_context: broker["securityContext"].clone(),
+        // There must be room for the broker, too.
+        resources: input.spec.resources.as_ref(),
+        command: "restore",
+        options,
+    };
+    let pods = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
+    let mut spec = run.job_spec(&pods);
+    spec["ttlSecondsAfterFinished"] = json!(KEPT);
+    let pod = &mut spec["template"]["spec"];
+    for field in [
+        "affinity",
+        "imagePullSecrets",
+        "nodeSelector",
+        "priorityClassName",
+        "tolerations",
+    ] {
+        if let Some(value) = broker.get(field) {
+            pod[field] = value.clone();
+        }
+    }
+    add(
+        &mut pod["volumes"],
+        json!({ "name": "data", "persistentVolumeClaim": { "claimName": names::claim(input.name, 0) } }),
+    );
+    add(
+        &mut pod["containers"][0]["volumeMounts"],
+        json!({ "name": "data", "mountPath": pod::DATA_DIR }),
+    );
+    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec })
+}
+
+fn add(list: &mut Value, entry: Value) {
+    let mut entries = list.as_array().cloned().unwrap_or_default();
+    entries.push(entry);
+    *list = json!(entries);
+}

@@ -1,0 +1,157 @@
+//! What was observed and decided, as the status of an object. Nothing here is taken from the spec.
+
+use std::collections::BTreeSet;
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::cluster::diagnosis::{Health, diagnose};
+use rivven_fsm::cluster::{self, Answer, Broker, quantity};
+use rivven_fsm::{Decision, Reason};
+
+use crate::api::{
+    BlockedBy, BrokerStatus, PlannedStep, RivvenCluster, RivvenClusterStatus, VolumeStatus,
+};
+use crate::k8s::remembered;
+use crate::k8s::write::status::{conditions, kubernetes_time};
+use crate::names;
+
+/// The status of a cluster.
+pub fn cluster(
+    object: &RivvenCluster,
+    seen: &cluster::Observation,
+    decision: &Decision<cluster::Step>,
+    now: DateTime<Utc>,
+) -> RivvenClusterStatus {
+    let before = object.status.as_ref();
+    let name = object.name_any();
+    let is_wanted = |b: &Broker| b.ordinal < seen.replicas;
+    let brokers: Vec<BrokerStatus> = seen
+        .brokers
+        .iter()
+        .map(|b| broker(&name, b, is_wanted(b), decision, now))
+        .collect();
+    let is_wanted = |b: &&BrokerStatus| b.ordinal < seen.replicas;
+    let ready = brokers.iter().filter(is_wanted).filter(|b| b.ready).count();
+    let versions: BTreeSet<&str> = brokers
+        .iter()
+        .filter_map(|b| b.version.as_deref())
+        .collect();
+    let pods = seen.brokers.iter().filter(|b| b.pod.is_some()).count();
+    let capacity = seen
+        .brokers
+        .iter()
+        .filter_map(|b| b.claim.as_ref()?.capacity)
+        .min();
+    let exists = seen.stateful_set.is_some();
+    RivvenClusterStatus {
+        phase: Some(decision.phase.into()),
+        reason: Some(decision.reason.as_str().to_owned()),
+        message: Some(decision.message.clone()),
+        observed_generation: object.metadata.generation,
+        replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
+        ready_replicas: Some(u32::try_from(ready).unwrap_or(u32::MAX)),
+        ready: Some(format!("{ready}/{}", seen.replicas)),
+        selector: exists.then(|| {
+            let pairs: Vec<String> = names::selector(&name)
+                .into_iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect();
+            pairs.join(",")
+        }),
+        version: (!versions.is_empty()).then(|| versions.into_iter().collect::<Vec<_>>().join(",")),
+        storage: capacity.map(quantity),
+        conditions: conditions(
+            decision,
+            before.map_or(&[], |s| s.conditions.as_slice()),
+            object.metadata.generation,
+            &kubernetes_time(now),
+        ),
+        brokers: brokers
+            .into_iter()
+            .filter(|b| exists || b.volume.is_some())
+            .collect(),
+        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        plan: decision
+            .plan
+            .iter()
+            .map(|p| PlannedStep {
+                step: p.step.to_owned(),
+                on: p.on.clone(),
+            })
+            .collect(),
+        remembered: remembered::of(object.annotations()),
+    }
+}
+
+fn broker(
+    cluster: &str,
+    broker: &Broker,
+    is_wanted: bool,
+    decision: &Decision<cluster::Step>,
+    now: DateTime<Utc>,
+) -> BrokerStatus {
+    let ordinal = broker.ordinal.to_string();
+    let blocked_by = decision
+        .blocked_by
+        .iter()
+        .filter(|blocked| blocked.on.as_ref() == Some(&ordinal));
+    let health = diagnose(broker, now);
+    let (reason, message) = match &health {
+        _ if !is_wanted => {
+            let does = if broker.pod.is_some() {
+                "is leaving"
+            } else {
+                "has left; its volume stays"
+            };
+            (
+                Some(Reason::ScalingIn.as_str().to_owned()),
+                Some(format!("broker {} {does}", broker.ordinal)),
+            )
+        }
+        Health::Available => (None, None),
+        Health::Starting(reason, message) | Health::Faulty(reason, message) => {
+            (Some(reason.as_str().to_owned()), Some(message.clone()))
+        }
+    };
+    let (version, node_id, leader) = match &broker.answer {
+        Answer::Reported {
+            version,
+            node_id,
+            leader,
+            ..
+        } => (Some(version.clone()), Some(node_id.clone()), *leader),
+        Answer::NotAsked | Answer::Missing { .. } | Answer::TokenRefused { .. } => {
+            (None, None, false)
+        }
+    };
+    BrokerStatus {
+        ordinal: broker.ordinal,
+        name: names::pod(cluster, broker.ordinal),
+        node_id,
+        version,
+        revision: broker
+            .pod
+            .as_ref()
+            .map(|pod| pod.revision.clone())
+            .filter(|revision| !revision.is_empty()),
+        ready: health == Health::Available,
+        leader,
+        restarts: broker.pod.as_ref().map_or(0, |pod| pod.restarts),
+        reason,
+        message,
+        blocked_by: blocked_by.map(BlockedBy::from).collect(),
+        external: broker
+            .external
+            .as_ref()
+            .map_or_else(Vec::new, |external| external.addresses.clone()),
+        volume: broker.claim.as_ref().map(|claim| VolumeStatus {
+            claim: claim.name.clone(),
+            bound: claim.bound,
+            capacity: claim.capacity.map(quantity),
+            used: claim
+                .usage
+                .known()
+                .map(|figures| format!("{}%", figures.percent)),
+        }),
+    }
+}

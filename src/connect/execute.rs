@@ -1,0 +1,164 @@
+//! The steps of a connect.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::batch::v1::Job;
+use kube::ResourceExt;
+use kube::api::PropagationPolicy;
+use rivven_fsm::connect::{NewTopic, Object, Step, is_job};
+use rivven_fsm::topic::Cluster;
+use serde_json::{Value, json};
+
+use super::observe::ConnectView;
+use crate::api::RivvenConnect;
+use crate::broker::Brokers;
+use crate::cluster::execute::Outcome;
+use crate::k8s::write::apply::{self, random_hex};
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Runs one step of a connect. The answer is what was done, for a person.
+pub(crate) async fn connect_step(
+    executor: &Executor,
+    connect: &RivvenConnect,
+    view: &ConnectView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::AddFinalizer | Step::Apply(_) => executor.may_write()?,
+        _ => executor.may_act().await?,
+    }
+    match step {
+        Step::AddFinalizer => executor
+            .set_finalizer(connect, true)
+            .await
+            .map(|()| "finalizer added".to_owned()),
+        Step::RemoveFinalizer => executor
+            .set_finalizer(connect, false)
+            .await
+            .map(|()| "finalizer removed".to_owned()),
+        Step::CreateTopic { topic, assignments } => {
+            let outcome = create_topic(view, brokers, topic, assignments).await;
+            remember_rejected_topic(executor, &view.observation.cluster, topic, outcome)
+        }
+        Step::Apply(object) => apply_connect(executor, view, *object).await,
+        Step::DeleteWorker { index, uid } => {
+            // Foreground: it stays until its pods are gone, so that what it runs is told until
+            // then.
+            let policy = Some(PropagationPolicy::Foreground);
+            let name = names::worker(&connect.name_any(), *index);
+            let namespace = connect.namespace().unwrap_or_default();
+            if is_job(*index) {
+                executor
+                    .delete::<Job>(&namespace, &name, uid, policy)
+                    .await?;
+            } else {
+                executor
+                    .delete::<Deployment>(&namespace, &name, uid, policy)
+                    .await?;
+            }
+            Ok(format!("{} {name} deleted", Object::Worker(*index).kind()))
+        }
+        Step::DeleteObject { object, uid } => {
+            let live = view.live.get(object).unwrap_or(&Value::Null);
+            apply::delete(&executor.client, live, uid).await?;
+            let name = live["metadata"]["name"].as_str().unwrap_or_default();
+            Ok(format!("{} {name} deleted", object.kind()))
+        }
+    }
+}
+
+async fn apply_connect(
+    executor: &Executor,
+    view: &ConnectView,
+    object: Object,
+) -> Result<String, StepError> {
+    let secret = match object {
+        Object::Secret(index) => Some(secret_data(view, index)?),
+        _ => None,
+    };
+    let (desired, live) = (view.desired.get(&object), view.live.get(&object));
+    executor.write(desired, live, secret).await
+}
+
+/// The content of a worker's Secret: its variables, and the salt that it has or a new one.
+fn secret_data(view: &ConnectView, index: u32) -> Result<Value, StepError> {
+    let Some(secret) = view.secrets.get(&index) else {
+        return Err(StepError::Internal(format!(
+            "worker {index} has no variables"
+        )));
+    };
+    let salt = match secret
+        .salt
+        .as_ref()
+        .and_then(|salt| String::from_utf8(salt.clone()).ok())
+    {
+        Some(salt) => salt,
+        None => random_hex()?,
+    };
+    let mut data: BTreeMap<&str, &str> = secret
+        .variables
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
+    data.insert(names::SALT_KEY, &salt);
+    Ok(json!(data))
+}
+
+/// Creates a topic that a connector needs. That it was made meanwhile is as good.
+async fn create_topic(
+    view: &ConnectView,
+    brokers: &Brokers,
+    topic: &NewTopic,
+    assignments: &[Vec<u32>],
+) -> Result<String, StepError> {
+    let Some((address, incarnation)) = &view.broker else {
+        return Err(StepError::Moved("no broker runs any more".to_owned()));
+    };
+    let outcome = if assignments.is_empty() {
+        brokers
+            .create_topic(address, incarnation, &topic.topic, topic.partitions)
+            .await
+    } else {
+        let Some(token) = &view.token else {
+            return Err(StepError::Moved(
+                "the token of the brokers' admin API is not known".to_owned(),
+            ));
+        };
+        let node = |ordinal: &u32| names::pod(&view.cluster, *ordinal);
+        let nodes: Vec<Vec<String>> = assignments
+            .iter()
+            .map(|replicas| replicas.iter().map(node).collect())
+            .collect();
+        brokers
+            .create_replicated_topic(address, token, &topic.topic, &BTreeMap::new(), &nodes)
+            .await
+    };
+    match outcome {
+        Ok(()) => Ok(format!(
+            "topic {} created with {} partitions",
+            topic.topic, topic.partitions
+        )),
+        Err(error) if error.is_already_exists() => Ok(format!("topic {} exists", topic.topic)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Remembers that brokers do not make a topic. That holds up only the connectors that need it.
+pub(super) fn remember_rejected_topic(
+    executor: &Executor,
+    cluster: &Cluster,
+    topic: &NewTopic,
+    outcome: Outcome,
+) -> Outcome {
+    match (cluster, outcome) {
+        (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
+            executor.refusals.note_topic(uid, topic, error.to_string());
+            Err(StepError::Noted(error.to_string()))
+        }
+        (_, outcome) => outcome,
+    }
+}

@@ -1,0 +1,131 @@
+//! Which connectors can run, and as what. Other tasks get the thread after each connector.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_fsm::connect::{Connector, TopicRules, Topics};
+use rivven_fsm::topic::Cluster;
+use rivven_fsm::{Cause, Reason};
+use tokio::task::yield_now;
+
+use super::secrets::Secrets;
+use super::topics::{asked, check_name, managed_topics, missing_topics, read_by, rules};
+use super::view::{ConnectView, sink_id, source_id};
+use crate::api::RivvenConnect;
+use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::connect::render::translate::{self, Translated};
+use crate::observer::Observer;
+
+/// The connectors that can run, as the worker takes them. The view is told why the others
+/// cannot, which topics are read, and which are to be made.
+pub(super) async fn translate_connectors(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
+    secrets: &Secrets,
+    view: &mut ConnectView,
+) -> BTreeMap<Connector, Translated> {
+    let observation = &mut view.observation;
+    let promised = managed_topics(observer, connect);
+    let refused_topics = match &observation.cluster {
+        Cluster::Ready { uid, .. } => observer.refusals.topics(uid),
+        _ => BTreeMap::new(),
+    };
+    let asked = asked(connect);
+    let rules = rules(
+        connect,
+        &observation.cluster,
+        topics,
+        &promised,
+        &asked,
+        &refused_topics,
+    );
+    let completed = |id: &Connector| {
+        observation
+            .requested
+            .connectors
+            .iter()
+            .any(|w| w.completed && w.id == *id)
+    };
+    let (translated, refused) = translated(
+        connect,
+        (&rules, matched),
+        secrets,
+        completed,
+        &mut view.reads,
+    )
+    .await;
+    let runs = |id: &Connector| translated.contains_key(id);
+    let waits = |id: &Connector| {
+        refused
+            .get(id)
+            .is_some_and(|refusal| refusal.reason == Reason::BrokerRefused)
+    };
+    let again = missing_topics(connect, &rules, waits).into_iter();
+    observation.topics = Topics::Known {
+        missing: missing_topics(connect, &rules, runs),
+        again: again
+            .filter(|topic| rules.refused.get(topic).is_some_and(|said| said.retry))
+            .collect(),
+    };
+    for wanted in &mut observation.requested.connectors {
+        wanted.refusal = refused.get(&wanted.id).cloned();
+    }
+    translated
+}
+
+/// Each enabled connector that has not completed as the worker takes it, or why it is not run.
+async fn translated(
+    connect: &RivvenConnect,
+    (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
+    secrets: &Secrets,
+    completed: impl Fn(&Connector) -> bool,
+    reads: &mut BTreeMap<Connector, Vec<String>>,
+) -> (BTreeMap<Connector, Translated>, BTreeMap<Connector, Cause>) {
+    let spec = &connect.spec;
+    let secret = |name: Option<&String>| match name {
+        None => Ok(None),
+        Some(name) => match secrets.get(name) {
+            Some(Some(data)) => Ok(Some(data.as_ref())),
+            _ => Err(Cause {
+                reason: Reason::PrerequisiteMissing,
+                message: format!("configSecretRef: Secret {name} does not exist"),
+            }),
+        },
+    };
+    let source = |source: &SourceConnector| {
+        check_name(&source.topic)?;
+        rules.check(&source.topic)?;
+        translate::check_source(source, &spec.image, &spec.version)?;
+        translate::source(
+            source,
+            &spec.image,
+            secret(source.config_secret_ref.as_ref())?,
+        )
+    };
+    let mut sink = |sink: &SinkConnector| {
+        let read = reads
+            .entry(sink_id(sink))
+            .or_insert(read_by(sink, rules, matched)?);
+        translate::sink(
+            sink,
+            &spec.image,
+            read,
+            secret(sink.config_secret_ref.as_ref())?,
+        )
+    };
+    let (mut translated, mut refused) = (BTreeMap::new(), BTreeMap::new());
+    let mut add = |id, outcome| match outcome {
+        _ if completed(&id) => {}
+        Ok(entry) => drop(translated.insert(id, entry)),
+        Err(refusal) => drop(refused.insert(id, refusal)),
+    };
+    for connector in spec.sources.iter().filter(|source| source.enabled) {
+        yield_now().await;
+        add(source_id(connector), source(connector));
+    }
+    for connector in spec.sinks.iter().filter(|sink| sink.enabled) {
+        yield_now().await;
+        add(sink_id(connector), sink(connector));
+    }
+    (translated, refused)
+}

@@ -1,0 +1,83 @@
+//! The topics that the patterns of sinks match. A connect may have 10,000 patterns and a cluster as
+//! many topics, so the work is done in slices, and only when patterns or topics have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use rivven_fsm::pattern::matches;
+use tokio::task::yield_now;
+
+use crate::api::RivvenConnect;
+use crate::k8s::key::ConnectKey;
+use crate::observer::Observer;
+
+/// What a ConfigMap can hold, in bytes.
+pub(super) const CONFIG_MAP: usize = 1 << 20;
+/// What a topic takes in a worker's file beside its name, in bytes.
+const LIST_ITEM: usize = 12;
+/// How many names are matched against a pattern before other tasks get the thread.
+const SLICE: usize = 1000;
+
+/// The matched topics by the name of the sink, or why they are too many.
+pub(super) type Matched = Result<Arc<BTreeMap<String, Vec<String>>>, String>;
+
+pub(super) async fn matched(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    topics: &BTreeSet<String>,
+) -> Matched {
+    let mut sinks = BTreeMap::<&String, Vec<&String>>::new();
+    for sink in connect.spec.sinks.iter().filter(|sink| sink.enabled) {
+        for pattern in sink.topics.iter().filter(|topic| topic.contains('*')) {
+            sinks.entry(&sink.name).or_default().push(pattern);
+        }
+    }
+    if sinks.is_empty() {
+        return Ok(Arc::default());
+    }
+    let connect = ConnectKey::of(connect);
+    let mut input = DefaultHasher::new();
+    (&sinks, topics).hash(&mut input);
+    let (key, input) = (connect.cache_key("matched topics"), input.finish());
+    let matched = match observer.read_cache.get::<(u64, Matched)>(&key) {
+        Some((before, matched)) if before == input => matched,
+        _ => match_all(observer, connect.namespace, &sinks, topics).await,
+    };
+    let names = matched.iter().flat_map(|sinks| sinks.values().flatten());
+    let bytes = names.map(|name| name.len() + 2 * size_of::<String>()).sum();
+    observer
+        .read_cache
+        .insert(key, (input, matched.clone()), bytes);
+    matched
+}
+
+async fn match_all(
+    observer: &Observer,
+    namespace: &str,
+    sinks: &BTreeMap<&String, Vec<&String>>,
+    topics: &BTreeSet<String>,
+) -> Matched {
+    let topics: Vec<&String> = topics.iter().collect();
+    let (mut matched, mut bytes) = (BTreeMap::<String, Vec<String>>::new(), 0);
+    for (sink, patterns) in sinks {
+        let found = matched.entry((*sink).clone()).or_default();
+        for slice in topics.chunks(SLICE.div_ceil(patterns.len())) {
+            // Namespaces take turns, and all of them together use one thread.
+            let _permit = observer.matching.acquire(namespace).await;
+            for topic in slice {
+                if patterns.iter().any(|pattern| matches(pattern, topic)) {
+                    bytes += topic.len() + LIST_ITEM;
+                    found.push((*topic).clone());
+                }
+            }
+            if bytes > CONFIG_MAP {
+                return Err(format!(
+                    "sinks: with sink {sink}, the patterns match more topics than the ConfigMap of the workers can list (1 MiB); use narrower patterns, or move sinks to another RivvenConnect"
+                ));
+            }
+            yield_now().await;
+        }
+    }
+    Ok(Arc::new(matched))
+}

@@ -1,0 +1,362 @@
+//! One look at a connect, in stages: its workers, what its connectors need, which of them can run
+//! and where, and the objects that this asks for. The stages add to one [`ConnectView`].
+
+mod connectors;
+mod leftovers;
+mod matching;
+mod objects;
+mod secrets;
+mod topics;
+mod view;
+mod workers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::ResourceExt;
+use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
+use rivven_fsm::topic::Cluster;
+use serde_json::Value;
+use tokio::task::yield_now;
+
+use self::connectors::translate_connectors;
+use self::leftovers::find_leftovers;
+use self::objects::{Monitor, compare_connect, live_object, read_monitor};
+use self::secrets::{
+    Secrets, connector_secrets, emptied_secrets, hidden, hide, tls_secret_keys, worker_secrets,
+};
+use self::topics::list_topics;
+use self::view::{enabled, sink_id};
+use self::workers::{Existing, cached_workers, live_workers, may_run, observe_workers, running};
+use super::render::translate::{self, Translated};
+use super::render::{self};
+use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ConnectKey;
+use crate::k8s::ownership::is_foreign;
+use crate::k8s::pod;
+use crate::k8s::read::Reading;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::cluster_ref::resolve_cluster;
+pub use view::ConnectView;
+pub use view::WorkerSecret;
+
+/// Looks at a connect.
+pub(crate) async fn observe_connect(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    reading: Reading,
+) -> Result<ConnectView, ObserveError> {
+    let key = ConnectKey::of(connect);
+    let existing = match reading {
+        Reading::Cached => cached_workers(observer, key),
+        Reading::Newest => live_workers(observer, key).await?,
+    };
+    // The Job that tells that a source has done its work stays, and is no worker any more.
+    let completed = existing.completed(&connect.spec);
+    let works = |index: &u32| !completed.values().any(|job| job == index);
+    let mut view = initial_view(observer, connect, &completed);
+    view.observation.placement.runs = running(&existing);
+    view.observation
+        .placement
+        .runs
+        .retain(|index, _| works(index));
+
+    // Also to keep them out of what workers say.
+    let problems = &mut view.observation.requested.problems;
+    let mut permit = None;
+    let read = connector_secrets(observer, connect, problems, &mut permit).await;
+    let secrets = match read {
+        // A Secret that cannot be read must not hold a deletion up.
+        Err(_) if view.observation.deletion.is_some() => Secrets::new(),
+        read => read?,
+    };
+    if can_run(&view.observation) {
+        add_desired(observer, connect, &existing, &secrets, reading, &mut view).await?;
+    }
+    let runs = &view.observation.placement.runs;
+    let mut workers = observe_workers(
+        observer,
+        connect,
+        &existing,
+        runs,
+        &templates(&view.desired),
+    )
+    .await;
+    workers.retain(|worker| works(&worker.index));
+    let values = hidden(&secrets);
+    for worker in &mut workers {
+        hide(worker, &values).await;
+    }
+    drop((secrets, values, permit));
+    view.observation.workers = workers;
+    view.observation.lags = sink_lags(observer, connect, &view).await;
+    Ok(view)
+}
+
+/// What the object itself says, and the cluster that it refers to.
+fn initial_view(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    completed: &BTreeMap<Connector, u32>,
+) -> ConnectView {
+    let (key, spec) = (ConnectKey::of(connect), &connect.spec);
+    let wanted = |id| fsm::RequestedConnector {
+        completed: completed.contains_key(&id),
+        id,
+        refusal: None,
+    };
+    let requested = fsm::RequestedSpec {
+        replicas: spec.replicas,
+        connectors: enabled(connect).map(wanted).collect(),
+        problems: spec.problems(key.name),
+        unsupported: [
+            spec.unsupported(),
+            translate::lacking(spec),
+            login_unsupported(observer, key.namespace, spec),
+        ]
+        .concat(),
+        not_allowed: observer.allowed.refused_of_connect(spec),
+    };
+    let observation = fsm::Observation {
+        recorded: connect
+            .status
+            .as_ref()
+            .and_then(|status| status.phase)
+            .map(Into::into),
+        deletion: connect.metadata.deletion_timestamp.as_ref().map(pod::time),
+        finalizer: connect
+            .finalizers()
+            .iter()
+            .any(|name| name == names::FINALIZER),
+        paused: spec.paused,
+        requested,
+        cluster: resolve_cluster(observer, key.namespace, &spec.cluster_ref),
+        prerequisites: Vec::new(),
+        topics: Topics::NotAsked,
+        placement: fsm::Placement::default(),
+        objects: Vec::new(),
+        leftovers: Vec::new(),
+        workers: Vec::new(),
+        health: spec.settings.health.enabled,
+        unmonitored: false,
+        lags: BTreeMap::new(),
+    };
+    ConnectView {
+        observation,
+        desired: BTreeMap::new(),
+        live: BTreeMap::new(),
+        secrets: BTreeMap::new(),
+        broker: None,
+        cluster: spec.cluster_ref.name.clone(),
+        token: None,
+        reads: BTreeMap::new(),
+    }
+}
+
+/// The cluster asks for a login, and a worker has no setting for one (read in the released
+/// source).
+fn login_unsupported(
+    observer: &Observer,
+    namespace: &str,
+    spec: &RivvenConnectSpec,
+) -> Vec<String> {
+    let home = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
+    let cluster = observer.caches.clusters.get(home, &spec.cluster_ref.name);
+    let asks = cluster.is_some_and(|cluster| {
+        cluster
+            .0
+            .as_ref()
+            .is_ok_and(|cluster| cluster.spec.users().is_some())
+    });
+    let why = "clusterRef: the brokers ask for a login (auth.mechanism: scram), and a worker has no setting for one; refer to a cluster that asks for none";
+    asks.then(|| why.to_owned()).into_iter().collect()
+}
+
+/// How far the sinks that run are behind.
+async fn sink_lags(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    view: &ConnectView,
+) -> BTreeMap<Connector, u64> {
+    let Some((address, incarnation)) = &view.broker else {
+        return BTreeMap::new();
+    };
+    let running: BTreeSet<Connector> = fsm::states(&view.observation)
+        .into_iter()
+        .filter(|connector| connector.state == fsm::State::Running)
+        .map(|connector| connector.id)
+        .collect();
+    let mut lags = BTreeMap::new();
+    for sink in connect
+        .spec
+        .sinks
+        .iter()
+        .filter(|sink| running.contains(&sink_id(sink)))
+    {
+        let Some(topics) = view.reads.get(&sink_id(sink)) else {
+            continue;
+        };
+        if let Some(lag) = observer
+            .brokers
+            .lag(address, incarnation, &sink.consumer_group, topics)
+            .await
+        {
+            lags.insert(sink_id(sink), lag);
+        }
+    }
+    lags
+}
+
+/// What is wanted of a connect whose cluster is Ready: its topics, who runs what, and the
+/// objects.
+async fn add_desired(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    existing: &Existing,
+    secrets: &Secrets,
+    reading: Reading,
+    view: &mut ConnectView,
+) -> Result<(), ObserveError> {
+    let key = ConnectKey::of(connect);
+    let topics = list_topics(observer, connect, view).await;
+    let certificates =
+        tls_secret_keys(observer, connect, &mut view.observation.prerequisites).await?;
+    let topics = match topics {
+        Ok(topics) => topics,
+        // Nobody knows what a pattern stands for, nor who is refused for a topic: all stays as
+        // it is.
+        Err(why) => {
+            view.observation.topics = Topics::Unknown { why };
+            return Ok(());
+        }
+    };
+    let matched = match matching::matched(observer, connect, &topics).await {
+        Ok(matched) => matched,
+        Err(problem) => {
+            view.observation.requested.problems.push(problem);
+            return Ok(());
+        }
+    };
+    let translated =
+        translate_connectors(observer, connect, (&topics, &matched), secrets, view).await;
+
+    let ledger = live_object(observer, key, Object::ConfigMap, reading).await?;
+    let own = ledger.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let run = translated
+        .iter()
+        .map(|(id, connector)| (id, connector.ends));
+    let may_run = may_run(existing, own);
+    view.observation.placement = fsm::place(
+        run,
+        connect.spec.replicas,
+        &may_run,
+        existing.is_unsettled(),
+    );
+
+    let noted = own.map(render::noted).unwrap_or_default();
+    view.live
+        .extend(ledger.map(|ledger| (Object::ConfigMap, ledger)));
+    render_connect(
+        observer,
+        connect,
+        certificates.as_ref(),
+        &translated,
+        &noted,
+        view,
+    )
+    .await?;
+    compare_connect(observer, key, reading, view).await
+}
+
+/// The objects that workers need for what they are to run. `noted`: those that were made and
+/// that no watch shows.
+async fn render_connect(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    certificates: Option<&BTreeSet<String>>,
+    translated: &BTreeMap<Connector, Translated>,
+    noted: &BTreeSet<Object>,
+    view: &mut ConnectView,
+) -> Result<(), ObserveError> {
+    let (key, spec) = (ConnectKey::of(connect), &connect.spec);
+    let (home, cluster) = spec.cluster_ref.target(key.namespace);
+    let service = names::client_service(cluster);
+    let broker = format!(
+        "{service}.{home}.svc.{}:{}",
+        observer.domain,
+        names::CLIENT_PORT
+    );
+    let mut files = BTreeMap::new();
+    for run in view.observation.placement.runs.clone() {
+        files.extend(render::files(
+            spec,
+            &broker,
+            certificates,
+            &[run].into(),
+            translated,
+        ));
+        yield_now().await;
+    }
+    let secrets = worker_secrets(observer, key, &files, view).await?;
+    let emptied = emptied_secrets(observer, key, &files, noted, view).await?;
+    let noted = find_leftovers(observer, key, spec, noted, view).await?;
+    let metrics = &spec.settings.metrics;
+    let monitor = if metrics.enabled && metrics.service_monitor {
+        read_monitor(observer, key).await?
+    } else {
+        Monitor::NotAsked
+    };
+    view.observation.unmonitored = matches!(monitor, Monitor::NoSuchKind);
+    let input = render::Input {
+        name: key.name,
+        namespace: key.namespace,
+        uid: key.uid,
+        spec,
+        restarted_at: connect
+            .annotations()
+            .get(names::RESTARTED_AT)
+            .map(String::as_str),
+        runs: &view.observation.placement.runs,
+        files: &files,
+        secrets: &secrets,
+        monitors: matches!(monitor, Monitor::Missing | Monitor::Exists(_)),
+        emptied: &emptied,
+        noted: &noted,
+    };
+    let mut workers = BTreeMap::new();
+    for (index, file) in &files {
+        workers.extend(render::worker_objects(&input, *index, file));
+        yield_now().await;
+    }
+    view.desired = render::with_shared_objects(&input, workers);
+    if let Monitor::Exists(Some(live)) = monitor {
+        view.live.insert(Object::ServiceMonitor, live);
+    }
+    Ok(())
+}
+
+/// Whether the spec can be carried out, and its cluster is there for it.
+fn can_run(observed: &fsm::Observation) -> bool {
+    let refused = [
+        &observed.requested.problems,
+        &observed.requested.unsupported,
+        &observed.requested.not_allowed,
+    ];
+    observed.deletion.is_none()
+        && refused.into_iter().all(Vec::is_empty)
+        && matches!(observed.cluster, Cluster::Ready { .. })
+}
+
+/// The hash of each worker's wanted template.
+fn templates(desired: &BTreeMap<Object, Value>) -> BTreeMap<u32, String> {
+    let hash = |value: &Value| {
+        let annotations = value.pointer("/spec/template/metadata/annotations")?;
+        annotations[names::TEMPLATE].as_str().map(str::to_owned)
+    };
+    let of = |(object, value): (&Object, &Value)| match object {
+        Object::Worker(index) => Some((*index, hash(value)?)),
+        _ => None,
+    };
+    desired.iter().filter_map(of).collect()
+}

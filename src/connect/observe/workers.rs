@@ -1,0 +1,398 @@
+//! The workers of a connect: their Deployments and pods, what each runs, and what it says.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use kube::api::ListParams;
+use kube::core::NamespaceResourceScope;
+use kube::{Api, Resource, ResourceExt};
+use rivven_fsm::connect::{self as fsm, Connector, Runs};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::secrets::silence;
+use super::view::source_id;
+use crate::api::connectors::SourceConnector;
+use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::connect::render::source_hash;
+use crate::k8s::caches::lean::Lean;
+use crate::k8s::error::ObserveError;
+use crate::k8s::explain::why_no_pod_of_job;
+use crate::k8s::key::ConnectKey;
+use crate::k8s::pod;
+use crate::names;
+use crate::observer::Observer;
+
+/// How many objects are read at once.
+const PAGE: u32 = 100;
+
+/// The workers that exist.
+#[derive(Default)]
+pub(super) struct Existing {
+    /// Deployments and Jobs.
+    deployments: BTreeMap<u32, Deployed>,
+    pods: BTreeMap<u32, Vec<Arc<Pod>>>,
+}
+
+/// A Deployment or a Job.
+struct Deployed {
+    facts: fsm::Deployment,
+    /// The hash of its template.
+    template: Option<String>,
+    /// Of a Job: the hash of the source that it runs.
+    source: Option<String>,
+    /// The Job has ended well.
+    ended: bool,
+}
+
+fn is_of<K: Resource>(object: &K, connect: &str) -> bool {
+    object.labels().get(names::CONNECT).map(String::as_str) == Some(connect)
+}
+
+fn index<K: Resource>(object: &K) -> Option<u32> {
+    object.labels().get(names::WORKER)?.parse().ok()
+}
+
+impl Existing {
+    /// Those that the connect with this uid controls.
+    fn of(
+        uid: &str,
+        deployments: impl IntoIterator<Item = Arc<Deployment>>,
+        jobs: impl IntoIterator<Item = Arc<Job>>,
+        pods: impl IntoIterator<Item = Arc<Pod>>,
+    ) -> Self {
+        let mut existing = Self::default();
+        for found in deployments
+            .into_iter()
+            .filter(|found| controller(found.as_ref()) == Some(uid))
+        {
+            existing
+                .deployments
+                .extend(index(found.as_ref()).map(|index| (index, deployment(&found))));
+        }
+        for found in jobs
+            .into_iter()
+            .filter(|found| controller(found.as_ref()) == Some(uid))
+        {
+            existing
+                .deployments
+                .extend(index(found.as_ref()).map(|index| (index, job(&found))));
+        }
+        for pod in pods {
+            let Some(index) = index(pod.as_ref()) else {
+                continue;
+            };
+            // A pod that ended runs nothing, and stays until somebody takes it away.
+            match pod
+                .status
+                .as_ref()
+                .and_then(|status| status.phase.as_deref())
+            {
+                Some("Failed") => {}
+                // The Job tells a moment later.
+                Some("Succeeded") => {
+                    if let Some(job) = existing
+                        .deployments
+                        .get_mut(&index)
+                        .filter(|_| fsm::is_job(index))
+                        && controller(pod.as_ref()) == Some(job.facts.uid.as_str())
+                    {
+                        job.ended = true;
+                    }
+                }
+                _ => existing.pods.entry(index).or_default().push(pod),
+            }
+        }
+        existing
+    }
+
+    pub(super) fn indices(&self) -> BTreeSet<u32> {
+        self.deployments
+            .keys()
+            .chain(self.pods.keys())
+            .copied()
+            .collect()
+    }
+
+    /// The controller has not acted on the last change of a Deployment: a pod of the template
+    /// before may still come.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.deployments
+            .values()
+            .any(|deployed| !deployed.facts.observed)
+    }
+
+    /// The sources that have done what the spec says of them now, each with the Job that tells.
+    pub(super) fn completed(&self, spec: &RivvenConnectSpec) -> BTreeMap<Connector, u32> {
+        let told_by = |source: &SourceConnector| {
+            let id = source_id(source);
+            let ran_it =
+                |job: &Deployed| job.ended && !job.facts.deleting && job.facts.runs.contains(&id);
+            let tells = |job: &Deployed| ran_it(job) && job.source == Some(source_hash(source));
+            let (index, _) = self.deployments.iter().find(|(_, job)| tells(job))?;
+            Some((id, *index))
+        };
+        spec.sources
+            .iter()
+            .filter(|source| source.enabled)
+            .filter_map(told_by)
+            .collect()
+    }
+}
+
+/// The workers of a connect as the caches show them.
+pub(super) fn cached_workers(observer: &Observer, connect: ConnectKey<'_>) -> Existing {
+    let (caches, namespace) = (&observer.caches, connect.namespace);
+    Existing::of(
+        connect.uid,
+        caches
+            .deployments
+            .select(namespace, |found| is_of(found, connect.name)),
+        caches
+            .jobs
+            .select(namespace, |found| is_of(found, connect.name)),
+        caches
+            .pods
+            .select(namespace, |found| is_of(found, connect.name)),
+    )
+}
+
+/// The workers of a connect as the API server has them now.
+pub(super) async fn live_workers(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+) -> Result<Existing, ObserveError> {
+    let (deployments, jobs, pods) = tokio::try_join!(
+        list_labelled(observer, connect),
+        list_labelled(observer, connect),
+        list_labelled(observer, connect)
+    )?;
+    Ok(Existing::of(connect.uid, deployments, jobs, pods))
+}
+
+async fn list_labelled<K>(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+) -> Result<Vec<Arc<K>>, ObserveError>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Lean,
+{
+    let api = Api::<K>::namespaced(observer.client.clone(), connect.namespace);
+    let label = format!("{}={}", names::CONNECT, connect.name);
+    // Anybody may have put the label on whatever there is in the namespace.
+    let mut params = ListParams::default().labels(&label).limit(PAGE);
+    let mut found = Vec::new();
+    loop {
+        let page = api.list(&params).await.map_err(ObserveError::reading(
+            &K::plural(&()),
+            connect.namespace,
+            connect.name,
+        ))?;
+        found.extend(page.items.into_iter().map(|mut object| {
+            object.lean();
+            Arc::new(object)
+        }));
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+/// The workers that are wanted or exist, each with what it says.
+pub(super) async fn observe_workers(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    existing: &Existing,
+    runs: &Runs,
+    templates: &BTreeMap<u32, String>,
+) -> Vec<fsm::Worker> {
+    let (key, health) = (ConnectKey::of(connect), &connect.spec.settings.health);
+    let indices: BTreeSet<u32> = existing
+        .indices()
+        .into_iter()
+        .chain(runs.keys().copied())
+        .collect();
+    let worker = |index: u32| async move {
+        let pods = existing.pods.get(&index).map_or(&[][..], Vec::as_slice);
+        let deployed = existing.deployments.get(&index);
+        let wanted = templates
+            .get(&index)
+            .or_else(|| deployed?.template.as_ref());
+        let mut worker = fsm::Worker {
+            index,
+            deployment: deployed.map(|deployed| deployed.facts.clone()),
+            pods: pods
+                .iter()
+                .map(|pod| worker_pod(pod, wanted.map(String::as_str)))
+                .collect(),
+            answer: fsm::Answer::NotAsked,
+        };
+        if health.enabled
+            && let Some(up) = worker.current().filter(|_| worker.is_up())
+            && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
+        {
+            worker.answer = query_worker(observer, key, index, pod, health.port).await;
+        }
+        let is_awaited =
+            fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.ended);
+        if let Some(job) = worker
+            .deployment
+            .as_mut()
+            .filter(|job| is_awaited && !job.deleting)
+        {
+            job.refused = why_no_pod_of_job(observer, key.namespace, &job.uid).await;
+        }
+        if pods
+            .iter()
+            .any(|pod| !tells_known_secrets(pod, templates.get(&index)))
+        {
+            silence(&mut worker);
+        }
+        worker
+    };
+    join_all(indices.into_iter().map(worker)).await
+}
+
+async fn query_worker(
+    observer: &Observer,
+    connect: ConnectKey<'_>,
+    index: u32,
+    pod: &Pod,
+    port: u16,
+) -> fsm::Answer {
+    let address = pod::address(pod, port);
+    let (Some(address), Some(incarnation)) = (address, pod::incarnation(pod)) else {
+        return fsm::Answer::NotAsked;
+    };
+    observer
+        .brokers
+        .worker(&address, &names::worker(connect.name, index), incarnation)
+        .await
+}
+
+/// The connectors that each worker may be running, by all that is seen: the ledger, its Deployment,
+/// each of its pods.
+pub(super) fn may_run(existing: &Existing, ledger: Option<&Value>) -> Runs {
+    let mut may = running(existing);
+    for (index, pods) in &existing.pods {
+        may.entry(*index)
+            .or_default()
+            .extend(pods.iter().flat_map(|pod| runs_of(pod.annotations())));
+    }
+    let text = ledger.and_then(|map| map["metadata"]["annotations"][names::PLACEMENT].as_str());
+    let noted: BTreeMap<String, Vec<String>> = text
+        .and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default();
+    for (index, connectors) in noted {
+        if let Ok(index) = index.parse() {
+            may.entry(index)
+                .or_default()
+                .extend(connectors.iter().filter_map(|text| Connector::parse(text)));
+        }
+    }
+    may
+}
+
+/// The connectors that the Deployments and Jobs run.
+pub(super) fn running(existing: &Existing) -> Runs {
+    existing
+        .deployments
+        .iter()
+        .map(|(index, deployed)| (*index, deployed.facts.runs.clone()))
+        .collect()
+}
+
+pub(super) fn runs_of(annotations: &BTreeMap<String, String>) -> BTreeSet<Connector> {
+    let text = annotations
+        .get(names::CONNECTORS)
+        .map_or("", String::as_str);
+    text.split(',').filter_map(Connector::parse).collect()
+}
+
+/// The uid of whatever controls an object.
+fn controller<K: Resource>(object: &K) -> Option<&str> {
+    let owner = object
+        .owner_references()
+        .iter()
+        .find(|owner| owner.controller == Some(true))?;
+    Some(owner.uid.as_str())
+}
+
+fn deployed<K: Resource>(
+    object: &K,
+    template: Option<&PodTemplateSpec>,
+    observed: bool,
+) -> Deployed {
+    let annotations =
+        template.and_then(|template| template.metadata.as_ref()?.annotations.as_ref());
+    Deployed {
+        facts: fsm::Deployment {
+            uid: object.uid().unwrap_or_default(),
+            runs: annotations.map(runs_of).unwrap_or_default(),
+            observed,
+            deleting: object.meta().deletion_timestamp.is_some(),
+            refused: None,
+        },
+        template: annotations.and_then(|annotations| annotations.get(names::TEMPLATE).cloned()),
+        source: object.annotations().get(names::SOURCE).cloned(),
+        ended: false,
+    }
+}
+
+fn deployment(found: &Deployment) -> Deployed {
+    let status = found.status.as_ref();
+    let observed =
+        status.and_then(|status| status.observed_generation) >= found.metadata.generation;
+    let mut deployed = deployed(
+        found,
+        found.spec.as_ref().map(|spec| &spec.template),
+        observed,
+    );
+    let mut conditions = status
+        .into_iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let refused = conditions.find(|c| c.type_ == "ReplicaFailure" && c.status == "True");
+    deployed.facts.refused = refused.map(|condition| condition.message.clone().unwrap_or_default());
+    deployed
+}
+
+/// The template of a Job never changes, so no pod of another template can come.
+fn job(found: &Job) -> Deployed {
+    let mut conditions = found
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let ended =
+        conditions.any(|condition| condition.type_ == "Complete" && condition.status == "True");
+    Deployed {
+        ended,
+        ..deployed(found, found.spec.as_ref().map(|spec| &spec.template), true)
+    }
+}
+
+/// Whether the secrets that a pod was given can be taken out of its words. That is so if it was
+/// given none, or those that were just read, which only the template that is `wanted` now proves.
+fn tells_known_secrets(pod: &Pod, wanted: Option<&String>) -> bool {
+    let of = |key| pod.annotations().get(key);
+    of(names::SECRETS).is_none() || (wanted.is_some() && of(names::TEMPLATE) == wanted)
+}
+
+pub(super) fn worker_pod(pod: &Pod, wanted: Option<&str>) -> fsm::WorkerPod {
+    fsm::WorkerPod {
+        name: pod.name_any(),
+        runs: runs_of(pod.annotations()),
+        current: wanted.is_some()
+            && pod.annotations().get(names::TEMPLATE).map(String::as_str) == wanted,
+        pod: pod::facts(pod),
+    }
+}

@@ -1,0 +1,310 @@
+//! The objects of a connect.
+
+mod input;
+mod pod;
+pub(crate) mod risks;
+pub mod text;
+pub mod translate;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_fsm::connect::{Connector, Object, Role, Runs, is_job};
+use serde_json::{Map, Value, json};
+
+use self::input::{TLS_DIR, ports};
+use self::text::Node;
+use self::translate::Translated;
+use crate::api::RivvenConnectSpec;
+use crate::api::connectors::SourceConnector;
+use crate::k8s::metadata::{self, Owner, hash};
+use crate::k8s::pod_spec;
+use crate::names;
+pub use input::{File, Input};
+
+/// What tells a source from what it was before its spec was changed. It is made of what users write
+/// alone: with another release of the operator, what has ended must not begin anew.
+pub fn source_hash(source: &SourceConnector) -> String {
+    hash(&[json!(source).to_string().as_bytes()])
+}
+
+/// The hash of a worker's variables. Salted, with what stands beside them in the Secret only: it is
+/// shown on pods, and a short secret could be guessed by it.
+pub fn secret_hash(salt: &[u8], variables: &BTreeMap<String, String>) -> String {
+    let mut parts = vec![salt];
+    parts.extend(
+        variables
+            .iter()
+            .flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]),
+    );
+    hash(&parts)
+}
+
+/// The files of the workers. `broker`: where the cluster is reached, as host and port.
+pub fn files(
+    spec: &RivvenConnectSpec,
+    broker: &str,
+    tls: Option<&BTreeSet<String>>,
+    runs: &Runs,
+    translated: &BTreeMap<Connector, Translated>,
+) -> BTreeMap<u32, File> {
+    let file = |connectors: &BTreeSet<Connector>| {
+        let mut root: Node = common(spec, broker, tls).into();
+        let mut variables = BTreeMap::new();
+        for id in connectors {
+            let Some(connector) = translated.get(id) else {
+                continue;
+            };
+            let part = if id.role == Role::Source {
+                "sources"
+            } else {
+                "sinks"
+            };
+            root.put(&[part, &id.name], connector.entry.clone());
+            variables.extend(connector.variables.clone());
+        }
+        File {
+            text: text::file(&root),
+            variables,
+        }
+    };
+    runs.iter()
+        .map(|(index, connectors)| (*index, file(connectors)))
+        .collect()
+}
+
+fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>) -> Value {
+    let (topic, retry) = (&spec.settings.topic, &spec.settings.retry);
+    let (health, metrics) = (&spec.settings.health, &spec.settings.metrics);
+    let mut root = json!({
+        "version": "1.0",
+        "broker": { "bootstrap_servers": [broker] },
+        "settings": {
+            "topic": {
+                "auto_create": topic.auto_create,
+                "default_partitions": topic.default_partitions,
+                "default_replication_factor": topic.default_replication_factor,
+            },
+            "retry": {
+                "max_retries": retry.max_retries,
+                "initial_backoff_ms": retry.initial_backoff_ms,
+                "max_backoff_ms": retry.max_backoff_ms,
+            },
+            "health": { "enabled": health.enabled, "port": health.port },
+            "metrics": { "enabled": metrics.enabled, "port": metrics.port },
+        },
+    });
+    if let Some(keys) = tls {
+        let paths = [
+            ("cert_path", "tls.crt"),
+            ("key_path", "tls.key"),
+            ("ca_path", "ca.crt"),
+        ];
+        let mut tls = Map::from_iter([("enabled".to_owned(), json!(true))]);
+        let there = paths.into_iter().filter(|(_, key)| keys.contains(*key));
+        tls.extend(there.map(|(field, key)| (field.to_owned(), json!(format!("{TLS_DIR}/{key}")))));
+        // Else it takes the brokers' certificate for one of `localhost`.
+        tls.insert(
+            "server_name".to_owned(),
+            json!(broker.rsplit_once(':').map_or(broker, |(host, _)| host)),
+        );
+        root["broker"]["tls"] = Value::Object(tls);
+    }
+    root
+}
+
+/// Every object of a connect.
+pub fn objects(input: &Input<'_>) -> BTreeMap<Object, Value> {
+    let workers = input
+        .files
+        .iter()
+        .flat_map(|(index, file)| worker_objects(input, *index, file));
+    with_shared_objects(input, workers.collect())
+}
+
+/// The Secret of a worker, and its Deployment or Job.
+pub(crate) fn worker_objects(input: &Input<'_>, index: u32, file: &File) -> Vec<(Object, Value)> {
+    let mut objects = Vec::new();
+    if !file.variables.is_empty() {
+        objects.push((Object::Secret(index), secret(input, index)));
+        if !input.secrets.contains_key(&index) {
+            return objects;
+        }
+    }
+    let worker = if is_job(index) {
+        job(input, index, file)
+    } else {
+        deployment(input, index, file)
+    };
+    objects.push((Object::Worker(index), worker));
+    objects
+}
+
+/// Adds all other objects to those of the workers.
+pub(crate) fn with_shared_objects(
+    input: &Input<'_>,
+    mut all: BTreeMap<Object, Value>,
+) -> BTreeMap<Object, Value> {
+    let ports = ports(input.spec);
+    if !ports.is_empty() {
+        all.insert(Object::Service, service(input, &ports));
+    }
+    if input.monitors {
+        all.insert(Object::ServiceMonitor, service_monitor(input));
+    }
+    all.extend(
+        input
+            .emptied
+            .iter()
+            .map(|index| (Object::Secret(*index), secret(input, *index))),
+    );
+    let unwatched = all
+        .keys()
+        .chain(input.noted)
+        .copied()
+        .filter_map(unwatched)
+        .collect();
+    all.insert(Object::ConfigMap, config_map(input, &unwatched));
+    all
+}
+
+/// An object that no watch shows, as it is noted.
+fn unwatched(object: Object) -> Option<String> {
+    match object {
+        Object::Secret(index) => Some(index.to_string()),
+        Object::ServiceMonitor => Some(object.kind().to_owned()),
+        Object::ConfigMap | Object::Service | Object::Worker(_) => None,
+    }
+}
+
+/// The objects that a connect's ConfigMap notes as made.
+pub fn noted(config_map: &Value) -> BTreeSet<Object> {
+    let text = config_map["metadata"]["annotations"][names::UNWATCHED]
+        .as_str()
+        .unwrap_or_default();
+    let object = |noted: &str| match noted.parse() {
+        Ok(index) => Some(Object::Secret(index)),
+        Err(_) => (noted == Object::ServiceMonitor.kind()).then_some(Object::ServiceMonitor),
+    };
+    text.split(',').filter_map(object).collect()
+}
+
+fn metadata(input: &Input<'_>, name: &str) -> Value {
+    let owner = Owner {
+        kind: "RivvenConnect",
+        name: input.name,
+        namespace: input.namespace,
+        uid: input.uid,
+        inherited: &input.spec.inherited_metadata,
+    };
+    metadata::of(&owner, name, &names::connect_labels(input.name))
+}
+
+/// The files, and beside them the ledger of who may run what. Whoever gives a connector to a worker
+/// writes it here first, at the version that was looked at, so that two who saw different worlds
+/// cannot both give it away.
+fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
+    let mut metadata = metadata(input, &names::connect_config(input.name));
+    let ledger: BTreeMap<String, Vec<String>> = input
+        .runs
+        .iter()
+        .map(|(index, runs)| {
+            (
+                index.to_string(),
+                runs.iter().map(ToString::to_string).collect(),
+            )
+        })
+        .collect();
+    metadata["annotations"][names::PLACEMENT] = json!(json!(ledger).to_string());
+    if !unwatched.is_empty() {
+        let all: Vec<&str> = unwatched.iter().map(String::as_str).collect();
+        metadata["annotations"][names::UNWATCHED] = json!(all.join(","));
+    }
+    let files: BTreeMap<String, &str> = input
+        .files
+        .iter()
+        .map(|(index, file)| (file.key(*index), file.text.as_str()))
+        .collect();
+    json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": files })
+}
+
+/// Without the values: they are secret, and written beside what is hashed.
+fn secret(input: &Input<'_>, index: u32) -> Value {
+    let metadata = metadata(input, &names::worker(input.name, index));
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" })
+}
+
+fn service(input: &Input<'_>, ports: &[(&str, u16)]) -> Value {
+    let port = |(name, port): &(&str, u16)| json!({ "name": name, "port": port, "targetPort": name, "protocol": "TCP" });
+    json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": metadata(input, &names::connect(input.name)),
+        "spec": {
+            "type": "ClusterIP",
+            "selector": names::connect_selector(input.name),
+            "ports": ports.iter().map(port).collect::<Vec<_>>(),
+        },
+    })
+}
+
+fn service_monitor(input: &Input<'_>) -> Value {
+    let metrics = &input.spec.settings.metrics;
+    let mut endpoint = json!({ "port": "metrics" });
+    if let Some(interval) = &metrics.scrape_interval {
+        endpoint["interval"] = json!(interval);
+    }
+    let metadata = metadata(input, &names::connect(input.name));
+    pod_spec::service_monitor(
+        metadata,
+        &metrics.service_monitor_labels,
+        &names::connect_selector(input.name),
+        &endpoint,
+    )
+}
+
+/// The worker of a source that ends by itself. It is tried until it ends well, and then stays: it
+/// is what tells that the source has done its work. Its name is its own, so that no view of the
+/// past brings a second one.
+fn job(input: &Input<'_>, index: u32, file: &File) -> Value {
+    let mut metadata = metadata(input, &names::worker(input.name, index));
+    metadata["labels"][names::WORKER] = json!(index.to_string());
+    let runs = input.runs.get(&index);
+    let source = input.spec.sources.iter().find(|source| {
+        runs.is_some_and(|runs| {
+            runs.iter()
+                .any(|id| id.role == Role::Source && id.name == source.name)
+        })
+    });
+    metadata["annotations"][names::SOURCE] = json!(source.map(source_hash));
+    json!({
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": metadata,
+        "spec": {
+            "backoffLimit": i32::MAX,
+            // A pod that is being stopped is replaced when it has stopped, and not before.
+            "podReplacementPolicy": "Failed",
+            "template": pod::template(input, index, file),
+        },
+    })
+}
+
+/// One worker. `Recreate`: a connector stops before it starts again with another configuration.
+fn deployment(input: &Input<'_>, index: u32, file: &File) -> Value {
+    let mut metadata = metadata(input, &names::worker(input.name, index));
+    metadata["labels"][names::WORKER] = json!(index.to_string());
+    let mut selector = names::connect_selector(input.name);
+    selector.insert(names::WORKER.to_owned(), index.to_string());
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": metadata,
+        "spec": {
+            "replicas": 1,
+            "revisionHistoryLimit": 2,
+            "strategy": { "type": "Recreate" },
+            "selector": { "matchLabels": selector },
+            "template": pod::template(input, index, file),
+        },
+    })
+}

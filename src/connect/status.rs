@@ -1,0 +1,106 @@
+//! Builds the status of a connect.
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::{Decision, connect};
+
+use crate::api::connect::{ConnectorStatus, ConnectorType};
+use crate::api::{BlockedBy, RivvenConnect, RivvenConnectStatus};
+use crate::k8s::remembered;
+use crate::k8s::write::status::{conditions, kubernetes_time};
+use crate::names;
+
+/// Label that Kubernetes puts on the pods of Jobs.
+const JOB_NAME: &str = "batch.kubernetes.io/job-name";
+
+/// The status of a connect.
+pub fn connect(
+    object: &RivvenConnect,
+    seen: &connect::Observation,
+    decision: &Decision<connect::Step>,
+    now: DateTime<Utc>,
+) -> RivvenConnectStatus {
+    let before = object.status.as_ref();
+    let name = object.name_any();
+    let states = connect::states(seen);
+    let count = |state| {
+        states
+            .iter()
+            .filter(|connector| connector.state == state)
+            .count()
+    };
+    let (running, completed) = (
+        count(connect::State::Running),
+        count(connect::State::Completed),
+    );
+    // Those that are scaled.
+    let scaled = seen
+        .workers
+        .iter()
+        .filter(|worker| !connect::is_job(worker.index));
+    let pods: usize = scaled.map(|worker| worker.pods.len()).sum();
+    let up = seen.workers.iter().filter(|worker| worker.is_up()).count();
+    let pairs = names::connect_selector(&name)
+        .into_iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        // An autoscaler would count the pods of sources that have ended.
+        .chain([format!("!{JOB_NAME}")]);
+    RivvenConnectStatus {
+        phase: Some(decision.phase.into()),
+        reason: Some(decision.reason.as_str().to_owned()),
+        message: Some(decision.message.clone()),
+        observed_generation: object.metadata.generation,
+        replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
+        ready: Some(format!("{up}/{}", seen.placement.runs.len())),
+        running: Some(format!("{running}/{}", states.len() - completed)),
+        selector: Some(pairs.collect::<Vec<_>>().join(",")),
+        conditions: conditions(
+            decision,
+            before.map_or(&[], |s| s.conditions.as_slice()),
+            object.metadata.generation,
+            &kubernetes_time(now),
+        ),
+        connectors: states
+            .into_iter()
+            .map(|state| connector(seen, state))
+            .collect(),
+        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        remembered: remembered::of(object.annotations()),
+    }
+}
+
+fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> ConnectorStatus {
+    let pod = state
+        .worker
+        .and_then(|worker| seen.worker(worker)?.current());
+    let lag = seen.lags.get(&state.id).copied();
+    let report = state.report;
+    // The worker starts a connector again after each of its errors.
+    let restarts = report
+        .as_ref()
+        .map(|report| u32::try_from(report.errors).unwrap_or(u32::MAX));
+    let said = match &state.state {
+        connect::State::Refused(refusal) => Some(refusal.message.clone()),
+        connect::State::Waiting(words) | connect::State::Unknown(words) => Some(words.clone()),
+        connect::State::Completed => {
+            Some("it has ended by itself; to run it again, change it or delete its Job".to_owned())
+        }
+        connect::State::Running | connect::State::Failing(_) => None,
+    };
+    ConnectorStatus {
+        name: state.id.name,
+        type_: match state.id.role {
+            connect::Role::Source => ConnectorType::Source,
+            connect::Role::Sink => ConnectorType::Sink,
+        },
+        state: Some(state.state.as_str().to_owned()),
+        message: said,
+        worker: pod.map(|pod| pod.name.clone()),
+        restarts: restarts
+            .zip(pod)
+            .map(|(restarts, pod)| restarts.saturating_add(pod.pod.restarts)),
+        errors: report.as_ref().map(|report| report.errors),
+        last_error: report.and_then(|report| report.last_error),
+        lag,
+    }
+}

@@ -1,0 +1,203 @@
+//! What the caches keep of objects with the operator's label.
+//!
+//! Anybody may put that label on anything, also on a hundred objects of 1 MiB. So an object is
+//! kept whole only if it is one that the operator makes for the custom resource that controls
+//! it. There are few of these: the operator writes back what differs in them, and Kubernetes deletes
+//! objects whose owner does not exist.
+
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+
+use crate::k8s::pod::{APPLICATION, RESTARTED, REVISION};
+use crate::names;
+
+/// The labels that are read of objects.
+const LABELS: [&str; 9] = [
+    names::BACKUP,
+    names::CLUSTER,
+    names::CLUSTER_UID,
+    names::CONNECT,
+    names::RESTORE,
+    names::WORKER,
+    names::MANAGED_BY.0,
+    APPLICATION,
+    REVISION,
+];
+
+/// The longest name that an object can have. That of an owner may be as long as somebody likes.
+const NAME: usize = 253;
+
+/// An object that a watch brings by the operator's label.
+pub trait Lean {
+    /// Drops what nobody reads.
+    fn lean(&mut self);
+}
+
+macro_rules! made_for_an_owner {
+    ($($kind:ty),+) => {$(
+        impl Lean for $kind {
+            fn lean(&mut self) {
+                if is_made(&self.metadata) {
+                    self.metadata.managed_fields = None;
+                } else {
+                    *self = Self {
+                        metadata: outline(&self.metadata),
+                        ..Self::default()
+                    };
+                }
+            }
+        }
+    )+};
+}
+
+made_for_an_owner!(
+    StatefulSet,
+    Service,
+    ConfigMap,
+    Deployment,
+    Job,
+    CronJob,
+    PodDisruptionBudget,
+    NetworkPolicy,
+    Ingress
+);
+
+impl Lean for Pod {
+    fn lean(&mut self) {
+        self.metadata = with_notes(&self.metadata);
+        self.spec = None;
+    }
+}
+
+impl Lean for PersistentVolumeClaim {
+    fn lean(&mut self) {
+        self.metadata = with_notes(&self.metadata);
+    }
+}
+
+/// Whether the operator makes an object of this name for the one that controls it.
+fn is_made(meta: &ObjectMeta) -> bool {
+    let name = meta.name.as_deref().unwrap_or_default();
+    controller(meta).is_some_and(|owner| {
+        owner.api_version.starts_with(names::PREFIX)
+            && match owner.kind.as_str() {
+                "RivvenCluster" => names::is_of_cluster(&owner.name, name),
+                "RivvenConnect" => names::is_of_connect(&owner.name, name),
+                "RivvenBackup" => names::backup(&owner.name) == name,
+                "RivvenRestore" => names::publish(&owner.name) == name,
+                _ => false,
+            }
+    })
+}
+
+fn controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
+    let mut owners = meta.owner_references.iter().flatten();
+    owners.find(|owner| owner.controller == Some(true))
+}
+
+/// Which object it is, and whose.
+fn outline(meta: &ObjectMeta) -> ObjectMeta {
+    let cut = |text: &str| text.chars().take(NAME).collect::<String>();
+    let owner = controller(meta).map(|owner| OwnerReference {
+        api_version: cut(&owner.api_version),
+        kind: cut(&owner.kind),
+        name: cut(&owner.name),
+        uid: cut(&owner.uid),
+        controller: Some(true),
+        block_owner_deletion: None,
+    });
+    let labels = meta.labels.iter().flatten();
+    let labels = labels.filter(|(key, _)| LABELS.contains(&key.as_str()));
+    ObjectMeta {
+        name: meta.name.clone(),
+        namespace: meta.namespace.clone(),
+        uid: meta.uid.clone(),
+        resource_version: meta.resource_version.clone(),
+        generation: meta.generation,
+        creation_timestamp: meta.creation_timestamp.clone(),
+        deletion_timestamp: meta.deletion_timestamp.clone(),
+        labels: Some(labels.map(|(k, v)| (k.clone(), v.clone())).collect()),
+        owner_references: owner.map(|owner| vec![owner]),
+        ..ObjectMeta::default()
+    }
+}
+
+/// The same, with what the operator noted on the object, and when `kubectl` restarted it.
+fn with_notes(meta: &ObjectMeta) -> ObjectMeta {
+    let notes = meta.annotations.iter().flatten();
+    let notes = notes.filter(|(key, _)| key.starts_with(names::PREFIX) || *key == RESTARTED);
+    ObjectMeta {
+        annotations: Some(notes.map(|(k, v)| (k.clone(), v.clone())).collect()),
+        ..outline(meta)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn map(name: &str, kind: &str, owner: &str) -> ConfigMap {
+        let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": kind, "name": owner, "uid": "u", "controller": true });
+        let mut map: ConfigMap = serde_json::from_value(json!({
+            "metadata": {
+                "name": name, "namespace": "n", "ownerReferences": [owner],
+                "labels": { "rivven.io/cluster": "x", "other": "1" }, "annotations": { "a": "long" },
+            },
+            "data": { "a": "long" },
+        }))
+        .unwrap();
+        map.lean();
+        map
+    }
+
+    #[test]
+    fn only_what_the_operator_makes_for_an_owner_is_kept_whole() {
+        for (name, kind, owner) in [
+            ("rivven-x-config", "RivvenCluster", "x"),
+            ("rivven-connect-p-config", "RivvenConnect", "p"),
+        ] {
+            let kept = map(name, kind, owner);
+            assert_eq!(kept.data.unwrap().len(), 1, "{name}");
+            assert_eq!(kept.metadata.annotations.unwrap().len(), 1, "{name}");
+        }
+        for (name, kind, owner) in [
+            ("rivven-x-config-2", "RivvenCluster", "x"),
+            ("rivven-x-007-ext", "RivvenCluster", "x"),
+            ("rivven-x-100-ext", "RivvenCluster", "x"),
+            ("rivven-x-config", "Deployment", "x"),
+            ("rivven-y-config", "RivvenCluster", "x"),
+            ("rivven-connect-p-w01", "RivvenConnect", "p"),
+        ] {
+            let kept = map(name, kind, owner);
+            assert_eq!(kept.data, None, "{name}");
+            assert_eq!(kept.metadata.annotations, None, "{name}");
+            assert_eq!(kept.metadata.labels.unwrap().len(), 1, "{name}");
+            assert_eq!(kept.metadata.owner_references.unwrap()[0].name, owner);
+        }
+    }
+
+    #[test]
+    fn a_pod_is_its_status_and_what_the_operator_noted() {
+        let mut pod: Pod = serde_json::from_value(json!({
+            "metadata": { "name": "p", "annotations": { "a": "long", "rivven.io/restart": "true", RESTARTED: "now" } },
+            "spec": { "containers": [] }, "status": { "podIP": "1.2.3.4" },
+        }))
+        .unwrap();
+        pod.lean();
+        let kept: Value = serde_json::to_value(&pod).unwrap();
+        assert_eq!(
+            kept["metadata"]["annotations"],
+            json!({ "rivven.io/restart": "true", RESTARTED: "now" })
+        );
+        assert_eq!(kept["status"]["podIP"], "1.2.3.4");
+        assert_eq!(pod.spec, None);
+    }
+}

@@ -1,0 +1,221 @@
+//! The watch caches, one per kind and watched namespace. Readers only: the controllers drive the
+//! watches that fill them.
+
+pub(crate) mod lean;
+pub(crate) mod packed;
+pub(crate) mod progress;
+pub mod shallow;
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::core::DeserializeGuard;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
+
+use self::packed::Packed;
+use self::progress::Progress;
+use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+
+/// The cache of one kind over all watched namespaces.
+#[derive(Clone)]
+pub struct Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    scopes: Vec<Scope<K>>,
+}
+
+#[derive(Clone)]
+struct Scope<K: Resource<DynamicType = ()> + Clone + 'static> {
+    /// `None`: every namespace.
+    namespace: Option<String>,
+    store: Store<K>,
+}
+
+impl<K> Default for Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    fn default() -> Self {
+        Self { scopes: Vec::new() }
+    }
+}
+
+impl<K> Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + 'static,
+    <K as Resource>::DynamicType: Eq + Hash + Clone,
+{
+    /// Adds the store of one watch.
+    pub fn add(&mut self, namespace: Option<String>, store: Store<K>) {
+        self.scopes.push(Scope { namespace, store });
+    }
+
+    /// One object by name.
+    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+        self.in_namespace(namespace)
+            .find_map(|scope| scope.store.get(&ObjectRef::new(name).within(namespace)))
+    }
+
+    /// The objects of a namespace that `wanted` picks.
+    pub fn select(&self, namespace: &str, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        self.in_namespace(namespace)
+            .flat_map(|scope| {
+                scope.store.state_filter(|object| {
+                    object.namespace().as_deref() == Some(namespace) && wanted(object)
+                })
+            })
+            .collect()
+    }
+
+    /// The objects of every watched namespace that `wanted` picks. It goes through all of them.
+    pub fn select_all(&self, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        self.scopes
+            .iter()
+            .flat_map(|scope| scope.store.state_filter(&wanted))
+            .collect()
+    }
+
+    fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Scope<K>> {
+        self.scopes.iter().filter(move |scope| {
+            scope
+                .namespace
+                .as_deref()
+                .is_none_or(|only| only == namespace)
+        })
+    }
+}
+
+/// Which objects may be about the topics of a cluster: among thousands they are not looked for one
+/// by one. Whoever asks looks at the objects themselves, so one too many does no harm.
+///
+/// Each is `home/cluster/topic/namespace/name`, none of which has a slash.
+#[derive(Clone, Default)]
+pub struct TopicNames(Arc<Mutex<BTreeSet<String>>>);
+
+impl TopicNames {
+    /// An object was seen. Called before it is reconciled.
+    pub fn seen(&self, topic: &RivvenTopic) {
+        self.0.lock().insert(path(topic));
+    }
+
+    /// An object is gone. The others about its topic.
+    pub fn gone(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
+        self.0.lock().remove(&path(topic));
+        self.others(topic)
+    }
+
+    /// Namespace and name of the other objects about the same topic.
+    pub fn others(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
+        let own = (topic.namespace().unwrap_or_default(), topic.name_any());
+        let (home, cluster) = topic.spec.cluster_ref.target(&own.0);
+        let mut about = self.about(home, cluster, &topic.topic_name());
+        about.retain(|other| *other != own);
+        about
+    }
+
+    /// Namespace and name of the objects about a topic of a cluster.
+    pub fn about(&self, home: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
+        self.under(&format!("{home}/{cluster}/{topic}/"))
+    }
+
+    /// Namespace and name of the objects about any topic of a cluster, or of any.
+    pub fn of(&self, cluster: Option<(&str, &str)>) -> Vec<(String, String)> {
+        self.under(
+            &cluster.map_or_else(String::new, |(home, cluster)| format!("{home}/{cluster}/")),
+        )
+    }
+
+    fn under(&self, prefix: &str) -> Vec<(String, String)> {
+        let all = self.0.lock();
+        let found = all
+            .range(prefix.to_owned()..)
+            .take_while(|path| path.starts_with(prefix));
+        let object = |path: &String| {
+            let (path, name) = path.rsplit_once('/')?;
+            Some((path.rsplit_once('/')?.1.to_owned(), name.to_owned()))
+        };
+        found.filter_map(object).collect()
+    }
+}
+
+fn path(topic: &RivvenTopic) -> String {
+    let own = topic.namespace().unwrap_or_default();
+    let (home, cluster) = topic.spec.cluster_ref.target(&own);
+    format!(
+        "{home}/{cluster}/{}/{own}/{}",
+        topic.topic_name(),
+        topic.name_any()
+    )
+}
+
+/// All caches.
+#[derive(Clone, Default)]
+#[allow(missing_docs, reason = "each field is the cache of the kind it names")]
+pub struct Caches {
+    pub progress: Progress,
+    pub clusters: Cache<DeserializeGuard<RivvenCluster>>,
+    pub topics: Cache<Packed<RivvenTopic>>,
+    pub topic_names: TopicNames,
+    pub connects: Cache<DeserializeGuard<RivvenConnect>>,
+    pub backups: Cache<DeserializeGuard<RivvenBackup>>,
+    pub restores: Cache<DeserializeGuard<RivvenRestore>>,
+    pub stateful_sets: Cache<StatefulSet>,
+    pub deployments: Cache<Deployment>,
+    pub jobs: Cache<Job>,
+    pub cron_jobs: Cache<CronJob>,
+    pub services: Cache<Service>,
+    pub config_maps: Cache<ConfigMap>,
+    pub budgets: Cache<PodDisruptionBudget>,
+    pub policies: Cache<NetworkPolicy>,
+    pub ingresses: Cache<Ingress>,
+    pub pods: Cache<Pod>,
+    pub claims: Cache<PersistentVolumeClaim>,
+}
+
+impl Caches {
+    /// The version at which an object that the operator made stands in its cache, 0 if it does not.
+    /// `None`: nobody watches objects of this kind.
+    pub(crate) fn version(&self, kind: &str, namespace: &str, name: &str) -> Option<u64> {
+        fn of<K>(cache: &Cache<K>, namespace: &str, name: &str) -> u64
+        where
+            K: Resource<DynamicType = ()> + Clone + Debug + 'static,
+        {
+            let object = cache.get(namespace, name);
+            let version = object.and_then(|object| object.resource_version());
+            version
+                .and_then(|version| version.parse().ok())
+                .unwrap_or(0)
+        }
+        Some(match kind {
+            "StatefulSet" => of(&self.stateful_sets, namespace, name),
+            "Deployment" => of(&self.deployments, namespace, name),
+            "Job" => of(&self.jobs, namespace, name),
+            "CronJob" => of(&self.cron_jobs, namespace, name),
+            "Service" => of(&self.services, namespace, name),
+            "ConfigMap" => of(&self.config_maps, namespace, name),
+            "PodDisruptionBudget" => of(&self.budgets, namespace, name),
+            "NetworkPolicy" => of(&self.policies, namespace, name),
+            "Ingress" => of(&self.ingresses, namespace, name),
+            _ => return None,
+        })
+    }
+
+    /// Waits until an object can be reconciled: what is there was listed, and elsewhere too, or it
+    /// cannot be read. Before that "not in the cache" means nothing.
+    pub async fn synced(&self, object: &ObjectMeta) {
+        self.progress
+            .wait(object.namespace.as_deref().unwrap_or_default())
+            .await;
+    }
+}

@@ -1,0 +1,235 @@
+//! Objects as what distinguishes them from one that is like them. There may be thousands of topics,
+//! one much like the other, and as values each takes more than 4 KiB.
+
+use std::borrow::Cow;
+use std::marker::PhantomData;
+use std::sync::{Arc, LazyLock};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource;
+use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+
+use super::shallow::Shallow;
+use crate::api::RivvenTopic;
+
+/// An object as a watch cache keeps it.
+#[derive(Clone, Debug)]
+pub struct Packed<K> {
+    /// What the object is known by, and no more.
+    meta: ObjectMeta,
+    /// All the rest, as text, told by what differs from another object's text.
+    difference: Box<[u8]>,
+    like: Arc<[u8]>,
+    /// Why it is not all there.
+    lacking: Option<Box<str>>,
+    kind: PhantomData<fn() -> K>,
+}
+
+/// The text that the next object is probably like.
+static LAST: LazyLock<Mutex<Arc<[u8]>>> = LazyLock::new(Mutex::default);
+
+/// What `text` differs in from the last that was unlike those before, and which that is.
+fn pack(text: &str) -> (Box<[u8]>, Arc<[u8]>) {
+    let mut last = LAST.lock();
+    let mut difference = compress_prepend_size_with_dict(text.as_bytes(), &last);
+    if difference.len() > text.len() / 4 {
+        *last = text.as_bytes().into();
+        difference = compress_prepend_size_with_dict(text.as_bytes(), &last);
+    }
+    (difference.into_boxed_slice(), Arc::clone(&last))
+}
+
+impl<K> Packed<K>
+where
+    K: Resource<DynamicType = ()> + DeserializeOwned,
+{
+    /// The object, or why it cannot be read as its type.
+    pub fn unpack(&self) -> Result<K, String> {
+        if let Some(why) = &self.lacking {
+            return Err(why.to_string());
+        }
+        let text = self.text()?;
+        let mut object = serde_json::from_slice::<K>(&text).or_else(|_| {
+            // Once more, for words that name the field.
+            serde_json::from_slice::<Shallow>(&text)
+                .map_err(|error| error.to_string())?
+                .read()
+        })?;
+        self.name(object.meta_mut());
+        Ok(object)
+    }
+}
+
+impl Packed<RivvenTopic> {
+    /// A topic of which no more is known than which it is, and of which cluster: what can be told
+    /// of an object that cannot be read as its type. It is there all the same, and whoever looks
+    /// for what manages a topic must find it.
+    pub fn outline(&self) -> Option<RivvenTopic> {
+        let Shallow(object) = serde_json::from_slice(&self.text().ok()?).ok()?;
+        let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
+        let reference = json!({ "name": text("/spec/clusterRef/name")?, "namespace": text("/spec/clusterRef/namespace") });
+        let mut topic: RivvenTopic = serde_json::from_value(json!({
+            "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"],
+            "spec": { "clusterRef": reference, "topicName": text("/spec/topicName") },
+        }))
+        .ok()?;
+        self.name(topic.meta_mut());
+        Some(topic)
+    }
+
+    /// The topic, or its outline.
+    pub fn at_least_outline(&self) -> Option<RivvenTopic> {
+        self.unpack().ok().or_else(|| self.outline())
+    }
+}
+
+impl<K> Packed<K> {
+    fn text(&self) -> Result<Vec<u8>, String> {
+        decompress_size_prepended_with_dict(&self.difference, &self.like)
+            .map_err(|error| error.to_string())
+    }
+
+    /// Puts back what the text does not have.
+    fn name(&self, meta: &mut ObjectMeta) {
+        let known = self.meta.clone();
+        (meta.name, meta.namespace, meta.uid) = (known.name, known.namespace, known.uid);
+        (meta.resource_version, meta.generation) = (known.resource_version, known.generation);
+    }
+}
+
+impl<K> From<Shallow> for Packed<K> {
+    fn from(mut shallow: Shallow) -> Self {
+        let lacking = shallow.lean().err().map(String::into_boxed_str);
+        let (Shallow(mut object), mut meta) = (shallow, ObjectMeta::default());
+        if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+            meta.generation = metadata
+                .remove("generation")
+                .and_then(|generation| generation.as_i64());
+            let mut take = |key: &str| match metadata.remove(key) {
+                Some(Value::String(text)) => Some(text),
+                _ => None,
+            };
+            (meta.name, meta.namespace, meta.uid) = (take("name"), take("namespace"), take("uid"));
+            meta.resource_version = take("resourceVersion");
+        }
+        let (difference, like) = pack(&object.to_string());
+        Self {
+            meta,
+            difference,
+            like,
+            lacking,
+            kind: PhantomData,
+        }
+    }
+}
+
+impl<'de, K> Deserialize<'de> for Packed<K> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Shallow::deserialize(deserializer).map(Self::from)
+    }
+}
+
+impl<K: Resource<DynamicType = ()>> Resource for Packed<K> {
+    type DynamicType = ();
+    type Scope = K::Scope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        K::kind(&())
+    }
+
+    fn group((): &()) -> Cow<'_, str> {
+        K::group(&())
+    }
+
+    fn version((): &()) -> Cow<'_, str> {
+        K::version(&())
+    }
+
+    fn plural((): &()) -> Cow<'_, str> {
+        K::plural(&())
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.meta
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.meta
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::RivvenTopic;
+
+    fn packed(spec: &Value) -> Packed<RivvenTopic> {
+        let annotations = json!({ "a": "b", "rivven.io/adopt": "true" });
+        let metadata = json!({ "name": "t", "uid": "u", "annotations": annotations, "managedFields": [{ "manager": "m" }] });
+        serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap()
+    }
+
+    #[test]
+    fn it_comes_out_as_it_went_in_but_for_what_nobody_reads() {
+        let packed = packed(&json!({ "clusterRef": { "name": "x" }, "partitions": 3 }));
+        assert_eq!(
+            (packed.meta().name.as_deref(), packed.meta().uid.as_deref()),
+            (Some("t"), Some("u"))
+        );
+        let topic = packed.unpack().unwrap();
+        assert_eq!(
+            (topic.spec.cluster_ref.name.as_str(), topic.spec.partitions),
+            ("x", 3)
+        );
+        assert_eq!(topic.metadata.annotations.unwrap().len(), 1);
+        assert!(topic.metadata.managed_fields.is_none());
+    }
+
+    #[test]
+    fn of_many_that_are_alike_each_takes_little() {
+        let size = |nth: usize| {
+            let message =
+                format!("topic t-{nth} was read back: 1 partitions, configuration as wanted");
+            let condition =
+                |kind: &str| json!({ "type": kind, "status": "True", "message": message });
+            let status = json!({ "message": message, "conditions": [condition("Ready"), condition("SpecAccepted")] });
+            let object = json!({ "metadata": { "name": nth }, "spec": { "clusterRef": { "name": "x" } }, "status": status });
+            let packed: Packed<RivvenTopic> = serde_json::from_value(object.clone()).unwrap();
+            assert_eq!(
+                packed.text().unwrap().len(),
+                object.to_string().len() - format!("\"name\":{nth}").len()
+            );
+            packed.difference.len()
+        };
+        size(0);
+        assert!((1000..2000).all(|nth| size(nth) < 64), "{}", size(1000));
+    }
+
+    #[test]
+    fn one_that_is_too_large_is_still_found_by_its_topic() {
+        let labels = json!({ "a": "x".repeat(1 << 20) });
+        let packed = packed(
+            &json!({ "clusterRef": { "name": "x" }, "topicName": "orders", "topicLabels": labels }),
+        );
+        assert!(packed.unpack().unwrap_err().starts_with("spec takes more"));
+        assert!(packed.difference.len() + packed.like.len() < 4096);
+        assert_eq!(packed.at_least_outline().unwrap().topic_name(), "orders");
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_known_and_says_why() {
+        let packed = packed(&json!({ "clusterRef": 1 }));
+        assert_eq!(packed.meta().name.as_deref(), Some("t"));
+        let words = packed.unpack().unwrap_err();
+        assert!(
+            words.contains("ClusterRef") && !words.contains("column"),
+            "{words}"
+        );
+    }
+}

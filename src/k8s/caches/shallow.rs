@@ -1,0 +1,392 @@
+//! Custom resources, read one by one, so that an object which cannot be read does not hide the
+//! others.
+//!
+//! `serde_json` refuses a whole answer in which anything is nested more than 128 levels deep, and
+//! the API server stores 10 000. One `config` of one RivvenConnect would so hide every
+//! RivvenConnect from an operator that starts.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource;
+use kube::core::DeserializeGuard;
+use kube::core::error_boundary::InvalidObject;
+use kube::runtime::watcher;
+use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value, json};
+
+use crate::k8s::remembered::recall;
+use crate::names;
+
+/// An object is nested less deep than this, or malformed. It leaves room for what is around it in a
+/// list.
+const LEVELS: usize = 120;
+
+/// How much memory the spec of an object may take, in bytes, or the object is malformed. Some 300
+/// connectors do.
+const LARGEST: usize = 512 * 1024;
+
+/// The metadata that is read of an object. Labels and owners are not.
+const READ: [&str; 9] = [
+    "name",
+    "namespace",
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "finalizers",
+    "annotations",
+];
+
+/// An object as JSON but for what lies too deep, and for `managedFields`: nobody here reads them,
+/// and they lie deeper than what they are about.
+#[derive(Clone, Debug)]
+pub struct Shallow(pub Value);
+
+impl<'de> Deserialize<'de> for Shallow {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut object = Levels(LEVELS).deserialize(deserializer)?;
+        if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("managedFields");
+        }
+        recall(&mut object);
+        Ok(Self(object))
+    }
+}
+
+impl Shallow {
+    /// The object's metadata.
+    pub fn metadata(&self) -> ObjectMeta {
+        ObjectMeta::deserialize(&self.0["metadata"]).unwrap_or_default()
+    }
+
+    /// The object as its type, or why it cannot be read as that.
+    pub fn read<K: DeserializeOwned>(&self) -> Result<K, String> {
+        if depth(&self.0) >= LEVELS {
+            return Err(format!(
+                "{} is nested {LEVELS} levels deep or more",
+                deepest(&self.0)
+            ));
+        }
+        serde_path_to_error::deserialize(&self.0)
+            .map_err(|error| format!("{}: {}", error.path(), error.inner()))
+    }
+}
+
+impl Shallow {
+    /// Drops what no cache needs: whoever may write the object could fill the operator's memory with
+    /// it. The answer says why the object cannot be read, if it is too large.
+    pub(crate) fn lean(&mut self) -> Result<(), String> {
+        if let Some(metadata) = self.0.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.retain(|field, _| READ.contains(&field.as_str()));
+            if let Some(notes) = metadata
+                .get_mut("annotations")
+                .and_then(Value::as_object_mut)
+            {
+                notes.retain(|note, _| note.starts_with(names::PREFIX));
+            }
+        }
+        if weight(&self.0["status"]) > LARGEST {
+            // The next reconcile writes it anew.
+            self.0["status"] = json!({ "phase": self.0["status"]["phase"] });
+        }
+        if weight(&self.0["spec"]) <= LARGEST {
+            return Ok(());
+        }
+        let spec = &self.0["spec"];
+        // Whoever looks for what manages a topic must find it.
+        self.0["spec"] =
+            json!({ "clusterRef": spec["clusterRef"], "topicName": spec["topicName"] });
+        Err(format!(
+            "spec takes more than {} KiB of memory: divide it among several objects",
+            LARGEST / 1024
+        ))
+    }
+}
+
+impl<K: DeserializeOwned> From<Shallow> for DeserializeGuard<K> {
+    fn from(mut object: Shallow) -> Self {
+        let read = object.lean().and_then(|()| object.read());
+        Self(read.map_err(|error| InvalidObject {
+            error,
+            metadata: object.metadata(),
+        }))
+    }
+}
+
+/// An object as a watch brings it: kube's own guard reads all of it before it guards anything.
+#[derive(Clone, Debug)]
+pub struct Each<K>(pub K);
+
+impl<K> Each<K> {
+    /// The event about the object itself.
+    pub fn of(event: watcher::Event<Self>) -> watcher::Event<K> {
+        match event {
+            watcher::Event::Apply(Self(object)) => watcher::Event::Apply(object),
+            watcher::Event::Delete(Self(object)) => watcher::Event::Delete(object),
+            watcher::Event::InitApply(Self(object)) => watcher::Event::InitApply(object),
+            watcher::Event::Init => watcher::Event::Init,
+            watcher::Event::InitDone => watcher::Event::InitDone,
+        }
+    }
+}
+
+impl<'de, K: From<Shallow>> Deserialize<'de> for Each<K> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(Shallow::deserialize(deserializer)?.into()))
+    }
+}
+
+impl<K: Resource> Resource for Each<K> {
+    type DynamicType = K::DynamicType;
+    type Scope = K::Scope;
+
+    fn kind(of: &K::DynamicType) -> Cow<'_, str> {
+        K::kind(of)
+    }
+
+    fn group(of: &K::DynamicType) -> Cow<'_, str> {
+        K::group(of)
+    }
+
+    fn version(of: &K::DynamicType) -> Cow<'_, str> {
+        K::version(of)
+    }
+
+    fn plural(of: &K::DynamicType) -> Cow<'_, str> {
+        K::plural(of)
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        self.0.meta()
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        self.0.meta_mut()
+    }
+}
+
+/// Reads so many levels, and skips what is below: that needs no stack.
+struct Levels(usize);
+
+impl<'de> DeserializeSeed<'de> for Levels {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        if self.0 == 0 {
+            return IgnoredAny::deserialize(deserializer).map(|_| Value::Null);
+        }
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Levels {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_string<E>(self, value: String) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut all = Vec::new();
+        while let Some(item) = items.next_element_seed(Self(self.0 - 1))? {
+            all.push(item);
+        }
+        Ok(all.into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
+        let mut all = Map::new();
+        while let Some(name) = fields.next_key()? {
+            all.insert(name, fields.next_value_seed(Self(self.0 - 1))?);
+        }
+        Ok(all.into())
+    }
+}
+
+/// About how much memory a value takes, in bytes.
+fn weight(value: &Value) -> usize {
+    let inner = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| size_of::<String>() + name.len() + weight(field))
+            .sum(),
+        _ => 0,
+    };
+    size_of::<Value>() + inner
+}
+
+/// How many objects and lists are around the innermost value.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// The field that is the deepest, as far as its name says something: `spec.sources[0].config`.
+fn deepest(object: &Value) -> String {
+    let (mut path, mut at) = (String::new(), object);
+    for _ in 0..4 {
+        at = match at {
+            Value::Object(fields) => {
+                let Some((name, field)) = fields.iter().max_by_key(|(_, field)| depth(field))
+                else {
+                    break;
+                };
+                path = if path.is_empty() {
+                    name.clone()
+                } else {
+                    format!("{path}.{name}")
+                };
+                field
+            }
+            Value::Array(items) => {
+                let Some((index, item)) =
+                    items.iter().enumerate().max_by_key(|(_, item)| depth(item))
+                else {
+                    break;
+                };
+                path = format!("{path}[{index}]");
+                item
+            }
+            _ => break,
+        }
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use kube::core::ObjectList;
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::RivvenConnect;
+
+    /// As the API server sends it: with levels that `serde_json` would not even write from a value.
+    fn connect(name: &str, levels: usize) -> String {
+        let config = format!("{}1{}", "{\"a\":".repeat(levels), "}".repeat(levels));
+        let source = format!(
+            r#"{{"name":"s","connector":"datagen","topic":"t","config":{{"b":{config}}}}}"#
+        );
+        let fields = format!(r#"[{{"fieldsV1":{{"f:spec":{{"f:sources":{config}}}}}}}]"#);
+        format!(
+            r#"{{"metadata":{{"name":"{name}","managedFields":{fields}}},"spec":{{"clusterRef":{{"name":"x"}},"sources":[{source}]}}}}"#
+        )
+    }
+
+    #[test]
+    fn one_that_is_nested_too_deeply_hides_no_other() {
+        let items = [
+            connect("flat", 3),
+            connect("deep", 125),
+            connect("deepest", 9_900),
+            connect("last", 100),
+        ];
+        let list = format!(r#"{{"metadata":{{}},"items":[{}]}}"#, items.join(","));
+        let list: ObjectList<Each<DeserializeGuard<RivvenConnect>>> =
+            serde_json::from_str(&list).unwrap();
+        let names: Vec<&str> = list
+            .iter()
+            .map(|connect| connect.meta().name.as_deref().unwrap())
+            .collect();
+        assert_eq!(names, ["flat", "deep", "deepest", "last"]);
+        let readable: Vec<bool> = list.iter().map(|connect| connect.0.0.is_ok()).collect();
+        assert_eq!(readable, [true, false, false, true]);
+        let words = &list.items[1].0.0.as_ref().unwrap_err().error;
+        assert_eq!(
+            words,
+            "spec.sources[0].config is nested 120 levels deep or more"
+        );
+        assert!(list.items[0].meta().managed_fields.is_none());
+    }
+
+    #[test]
+    fn whoever_writes_an_object_does_not_fill_the_memory() {
+        let long = "x".repeat(LARGEST);
+        let object = |config: &str, message: &str| {
+            let source = json!({ "name": "s", "connector": "datagen", "topic": "t", "config": { "a": config } });
+            json!({
+                "metadata": {
+                    "name": "c", "labels": { "a": "b" }, "finalizers": ["f"],
+                    "annotations": { "note": long, "rivven.io/restarted-at": "1" },
+                },
+                "spec": { "clusterRef": { "name": "x" }, "sources": [source] },
+                "status": { "phase": "Ready", "message": message },
+            })
+        };
+        let read = |object| {
+            let Each(DeserializeGuard::<RivvenConnect>(read)) =
+                serde_json::from_value(object).unwrap();
+            read.map_err(Box::new)
+        };
+        let connect = read(object("short", &long)).unwrap();
+        let (notes, status) = (
+            connect.metadata.annotations.unwrap(),
+            connect.status.unwrap(),
+        );
+        assert_eq!(notes.len(), 1);
+        assert_eq!(connect.metadata.labels, None);
+        assert_eq!(connect.metadata.finalizers.unwrap().len(), 1);
+        assert!(status.phase.is_some() && status.message.is_none());
+
+        let refused = read(object(&long, "short")).unwrap_err();
+        assert!(refused.error.starts_with("spec takes more than 512 KiB"));
+        assert_eq!(refused.metadata.annotations.unwrap().len(), 1);
+        // As one text, a number is two bytes.
+        let many = json!({ "a": vec![1; LARGEST / 8] });
+        let mut object = object("short", "short");
+        object["spec"]["sources"][0]["config"] = many;
+        read(object).unwrap_err();
+    }
+
+    #[test]
+    fn what_cannot_be_read_says_where() {
+        let object = json!({ "metadata": { "name": "c" }, "spec": { "clusterRef": { "name": "x" }, "replicas": "two" } });
+        let Each(DeserializeGuard::<RivvenConnect>(read)) = serde_json::from_value(object).unwrap();
+        let unreadable = read.unwrap_err();
+        assert!(
+            unreadable.error.starts_with("spec.replicas: "),
+            "{}",
+            unreadable.error
+        );
+        assert_eq!(unreadable.metadata.name.as_deref(), Some("c"));
+    }
+}

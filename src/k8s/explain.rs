@@ -1,0 +1,399 @@
+//! Why a pod or a volume is not made. Whoever refuses it tells that in Events alone, so these are
+//! read while something is missing, and only then.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::jiff::Timestamp;
+use kube::Api;
+use kube::api::ListParams;
+use parking_lot::Mutex;
+use rivven_fsm::cluster as fsm;
+use tokio::time::Instant;
+
+use super::error::ObserveError;
+use super::key::ClusterKey;
+use super::redact;
+use crate::names;
+use crate::observer::Observer;
+
+/// How long something may be missing before anybody is asked why: in every restart a pod is, for a
+/// moment.
+const GRACE: Duration = Duration::from_secs(3);
+/// How long something must be missing before a refusal counts as lasting: a quota counts a pod that
+/// has just stopped for a while yet, and refuses the one that takes its place.
+const LASTING: Duration = Duration::from_secs(10);
+/// How long the kubelet may take to create a container before its Events are read.
+const CREATING: Duration = Duration::from_secs(30);
+/// How soon Events are read again.
+const AGAIN: Duration = Duration::from_secs(10);
+/// How long an object is remembered for which nothing is missing any more.
+const FORGOTTEN: Duration = Duration::from_mins(10);
+
+/// How the API server says that a rule is against a pod. Whatever else it answers is a fault, of a
+/// webhook for example, and it may admit the same pod a moment later.
+const REFUSALS: [&str; 3] = ["is forbidden: ", " denied the request", "is invalid: "];
+
+/// The Events about an object, or why they could not be read.
+type Events = Result<Arc<[Event]>, String>;
+
+/// The Events about an object for which something has been missing for a while.
+struct Explained {
+    missing_for: Duration,
+    events: Events,
+}
+
+struct Asked {
+    since: Instant,
+    last: Instant,
+    events: Option<(Instant, Events)>,
+}
+
+/// The objects for which something is missing, by uid.
+#[derive(Clone, Default)]
+pub(crate) struct Missed(Arc<Mutex<HashMap<String, Asked>>>);
+
+impl Missed {
+    /// Notes that something is missing. Gives for how long, and the Events about it if they were
+    /// just read.
+    fn note(&self, uid: &str) -> (Duration, Option<Events>) {
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        all.retain(|_, asked| asked.last + FORGOTTEN > now);
+        let asked = all.entry(uid.to_owned()).or_insert(Asked {
+            since: now,
+            last: now,
+            events: None,
+        });
+        asked.last = now;
+        let events = asked.events.as_ref().filter(|(at, _)| at.elapsed() < AGAIN);
+        (
+            asked.since.elapsed(),
+            events.map(|(_, events)| events.clone()),
+        )
+    }
+
+    fn keep(&self, uid: &str, events: &Events) {
+        if let Some(asked) = self.0.lock().get_mut(uid) {
+            asked.events = Some((Instant::now(), events.clone()));
+        }
+    }
+
+    /// Notes that nothing is missing.
+    fn forget(&self, uid: &str) {
+        self.0.lock().remove(uid);
+    }
+
+    /// How soon to look again at a cluster that lacks pods: no watch reports an Event.
+    pub(crate) fn looks_again_in(&self, observed: &fsm::Observation) -> Option<Duration> {
+        let set = observed
+            .stateful_set
+            .as_ref()
+            .filter(|set| !set.deleting && observed.deletion.is_none())?;
+        if !observed
+            .brokers
+            .iter()
+            .any(|broker| is_missing(broker, set))
+        {
+            let mut pods = observed
+                .brokers
+                .iter()
+                .filter_map(|broker| broker.pod.as_ref());
+            return pods.any(is_creating).then_some(AGAIN);
+        }
+        let missing_for = self.0.lock().get(&set.uid)?.since.elapsed();
+        Some(if missing_for < GRACE { GRACE } else { AGAIN })
+    }
+}
+
+/// Says of each broker that has no pod, or whose volume is not there, why.
+pub(crate) async fn explain_brokers(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    set: Option<&fsm::StatefulSet>,
+    brokers: &mut [fsm::Broker],
+) {
+    let Some(set) = set.filter(|set| !set.deleting && !observer.trusts) else {
+        return;
+    };
+    if brokers.iter().all(|broker| !is_missing(broker, set)) {
+        observer.missed.forget(&set.uid);
+    }
+    for broker in brokers {
+        if is_missing(broker, set) {
+            broker.missing = explain_missing_pod(observer, cluster, &set.uid, broker.ordinal).await;
+        }
+        if let Some(pod) = &mut broker.pod {
+            explain_start(observer, cluster.namespace, pod).await;
+        }
+        let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
+            continue;
+        };
+        match &mut pod.unschedulable {
+            Some(unschedulable) if !claim.bound => {
+                let explained = read_events(observer, cluster.namespace, &claim.uid).await;
+                if let Some(why) = explained
+                    .and_then(|explained| explained.events.ok())
+                    .and_then(|events| why_no_volume(&events))
+                {
+                    unschedulable.message = format!("{}; its volume: {why}", unschedulable.message);
+                }
+            }
+            _ => observer.missed.forget(&claim.uid),
+        }
+    }
+}
+
+/// Adds why the kubelet does not create the container, which the pod's status leaves out.
+pub(crate) async fn explain_start(observer: &Observer, namespace: &str, pod: &mut fsm::Pod) {
+    if !is_creating(pod) {
+        return observer.missed.forget(&pod.uid);
+    }
+    if observer.missed.note(&pod.uid).0 < CREATING {
+        return;
+    }
+    let explained = read_events(observer, namespace, &pod.uid).await;
+    if let Some(message) = explained.and_then(|explained| why_no_container(&explained.events.ok()?))
+    {
+        let reason = "ContainerCreating".to_owned();
+        pod.container = fsm::Container::Waiting { reason, message };
+    }
+}
+
+async fn explain_missing_pod(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    set: &str,
+    ordinal: u32,
+) -> fsm::MissingPod {
+    let Some(Explained {
+        missing_for,
+        events,
+    }) = read_events(observer, cluster.namespace, set).await
+    else {
+        return fsm::MissingPod::Expected;
+    };
+    match events {
+        Ok(events) => match why_no_pod(&events, &names::pod(cluster.name, ordinal)) {
+            None => fsm::MissingPod::Expected,
+            Some(why) if is_lasting(&why, missing_for) => fsm::MissingPod::Refused { why },
+            Some(why) => fsm::MissingPod::Delayed { why },
+        },
+        Err(error) => {
+            let (namespace, set) = (cluster.namespace, names::stateful_set(cluster.name));
+            let look = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
+            fsm::MissingPod::Delayed {
+                why: format!("{look}; the operator cannot read Events: {error}"),
+            }
+        }
+    }
+}
+
+/// Why the pod of a Job is not made, if the API server refuses it for good.
+pub(crate) async fn why_no_pod_of_job(
+    observer: &Observer,
+    namespace: &str,
+    uid: &str,
+) -> Option<String> {
+    let explained = read_events(observer, namespace, uid).await?;
+    let events = explained.events.ok()?;
+    newest(&events, |event| {
+        event
+            .reason
+            .as_deref()
+            .is_some_and(|reason| reason.ends_with("Create"))
+    })
+    .and_then(refusal)
+    .filter(|why| is_lasting(why, explained.missing_for))
+}
+
+/// The Events about the object with this uid, for which something is missing. `None`: not for
+/// long enough to ask.
+async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<Explained> {
+    let (missing_for, events) = observer.missed.note(uid);
+    if missing_for < GRACE || observer.trusts {
+        return None;
+    }
+    if let Some(events) = events {
+        return Some(Explained {
+            missing_for,
+            events,
+        });
+    }
+    let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
+    let events = Api::<Event>::namespaced(observer.client.clone(), namespace)
+        .list(&about)
+        .await;
+    let events: Events = events
+        .map(|events| events.items.into())
+        .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
+    observer.missed.keep(uid, &events);
+    Some(Explained {
+        missing_for,
+        events,
+    })
+}
+
+const fn is_missing(broker: &fsm::Broker, set: &fsm::StatefulSet) -> bool {
+    broker.pod.is_none() && broker.ordinal < set.replicas
+}
+
+/// Whether a pod that has been missing for this long is not made before somebody changes something.
+fn is_lasting(why: &str, missing_for: Duration) -> bool {
+    missing_for >= LASTING && REFUSALS.iter().any(|words| why.contains(words))
+}
+
+/// Why the last try to make this pod of a StatefulSet failed, if it did.
+fn why_no_pod(events: &[Event], pod: &str) -> Option<String> {
+    let is_about = |event: &Event| {
+        event
+            .note
+            .as_deref()
+            .is_some_and(|note| note.split(' ').any(|word| word == pod))
+    };
+    newest(events, is_about).and_then(refusal)
+}
+
+fn is_creating(pod: &fsm::Pod) -> bool {
+    let waits = match &pod.container {
+        fsm::Container::Waiting { reason, .. } => {
+            matches!(reason.as_str(), "ContainerCreating" | "PodInitializing")
+        }
+        container => *container == fsm::Container::Unreported,
+    };
+    waits && pod.unschedulable.is_none() && !pod.terminating
+}
+
+/// The newest Warning, unless the pod has made progress since.
+fn why_no_container(events: &[Event]) -> Option<String> {
+    let is_warning = |event: &Event| event.type_.as_deref() == Some("Warning");
+    let counts = |event: &Event| match event.reason.as_deref() {
+        Some("FailedScheduling") => false,
+        Some("SuccessfulAttachVolume" | "Pulling" | "Pulled") => true,
+        _ => is_warning(event),
+    };
+    let event = newest(events, counts).filter(|event| is_warning(event))?;
+    Some(format!(
+        "{}: {}",
+        event.reason.as_ref()?,
+        redact::without(event.note.as_ref()?, &[])
+    ))
+}
+
+/// Why a volume is not made: what failed, or else whom it waits for.
+fn why_no_volume(events: &[Event]) -> Option<String> {
+    let is = |event: &Event, reasons: &[&str]| {
+        event
+            .reason
+            .as_deref()
+            .is_some_and(|reason| reasons.contains(&reason))
+    };
+    let failed = newest(events, |event| {
+        is(event, &["ProvisioningFailed", "FailedBinding"])
+    });
+    let told = failed.or_else(|| newest(events, |event| is(event, &["ExternalProvisioning"])))?;
+    Some(redact::without(told.note.as_deref()?, &[]))
+}
+
+/// Of two of one second, the later in the list counts.
+fn newest(events: &[Event], is_meant: impl Fn(&Event) -> bool) -> Option<&Event> {
+    events
+        .iter()
+        .filter(|event| is_meant(event))
+        .max_by_key(|event| time(event))
+}
+
+/// When it was told last. The controllers of Kubernetes use the older fields.
+fn time(event: &Event) -> Option<Timestamp> {
+    let series = event
+        .series
+        .as_ref()
+        .map(|series| series.last_observed_time.0);
+    let last = event.deprecated_last_timestamp.as_ref().map(|time| time.0);
+    series
+        .or(last)
+        .or_else(|| event.event_time.as_ref().map(|time| time.0))
+}
+
+/// The words of whoever refuses, without those of the controller that was refused.
+fn refusal(event: &Event) -> Option<String> {
+    let note = event.note.as_deref().filter(|_| {
+        event
+            .reason
+            .as_deref()
+            .is_some_and(|r| r.starts_with("Failed"))
+    })?;
+    let words = ["failed error: ", "Error creating: "]
+        .iter()
+        .find_map(|before| Some(note.split_once(before)?.1));
+    Some(redact::without(words.unwrap_or(note), &[]))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const QUOTA: &str = r#"pods "rivven-x-1" is forbidden: exceeded quota: small"#;
+
+    fn event(reason: &str, second: u32, note: &str) -> Event {
+        let time = format!("2030-01-01T00:00:{second:02}Z");
+        let event = json!({ "eventTime": null, "reason": reason, "note": note, "deprecatedLastTimestamp": time });
+        serde_json::from_value(event).unwrap()
+    }
+
+    #[test]
+    fn the_last_try_counts_and_only_the_pod_in_question() {
+        let failed = event(
+            "FailedCreate",
+            5,
+            &format!("create Pod rivven-x-1 in StatefulSet rivven-x failed error: {QUOTA}"),
+        );
+        let made = |second| {
+            event(
+                "SuccessfulCreate",
+                second,
+                "create Pod rivven-x-1 in StatefulSet rivven-x successful",
+            )
+        };
+        let why = |events: &[Event]| why_no_pod(events, "rivven-x-1");
+        assert_eq!(why(&[made(4), failed.clone()]).as_deref(), Some(QUOTA));
+        assert_eq!(
+            why(&[failed.clone(), made(6)]),
+            None,
+            "it was made since, and is gone for another reason"
+        );
+        assert_eq!(why_no_pod(&[failed], "rivven-x-10"), None);
+    }
+
+    #[test]
+    fn only_a_rule_refuses_for_good() {
+        let webhook = r#"admission webhook "labels.example.com" denied the request: no label"#;
+        let broken = r#"Internal error occurred: failed calling webhook "labels.example.com""#;
+        assert!(is_lasting(QUOTA, LASTING) && is_lasting(webhook, LASTING));
+        assert!(!is_lasting(QUOTA, GRACE) && !is_lasting(broken, LASTING));
+    }
+
+    #[test]
+    fn what_failed_says_more_of_a_volume_than_whom_it_waits_for() {
+        let waits = event(
+            "ExternalProvisioning",
+            9,
+            "Waiting for a volume to be created",
+        );
+        let failed = event(
+            "ProvisioningFailed",
+            5,
+            r#"storageclass.storage.k8s.io "fast" not found"#,
+        );
+        let first = event("WaitForFirstConsumer", 1, "waiting for first consumer");
+        assert_eq!(why_no_volume(std::slice::from_ref(&first)), None);
+        assert_eq!(
+            why_no_volume(&[waits.clone(), first]).as_deref(),
+            waits.note.as_deref()
+        );
+        assert_eq!(why_no_volume(&[failed.clone(), waits]), failed.note);
+    }
+}

@@ -1,0 +1,114 @@
+//! The pods of Jobs: each of them is an attempt.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use kube::Resource;
+use rivven_fsm::cluster::Presence;
+use serde_json::Value;
+
+use super::ownership::{is_controlled, ownership};
+use super::pod;
+use crate::names;
+use crate::observer::Observer;
+
+/// What became of a pod.
+pub(crate) enum Attempt<'a> {
+    Running,
+    Succeeded(&'a ContainerStateTerminated),
+    Failed(Option<&'a ContainerStateTerminated>),
+    /// Whoever drains a node or needs its place ended it. That is no failure.
+    Disrupted,
+}
+
+/// The pods of these Jobs, the oldest first. Labels prove nothing: a pod counts if one of the Jobs,
+/// by their uids, controls it.
+pub(crate) fn pods_of_jobs(
+    observer: &Observer,
+    namespace: &str,
+    jobs: &BTreeSet<&str>,
+) -> Vec<Arc<Pod>> {
+    let is_theirs = |pod: &Pod| jobs.iter().any(|job| is_controlled(pod.meta(), job));
+    let mut pods = observer.caches.pods.select(namespace, is_theirs);
+    pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(pod::time));
+    pods
+}
+
+/// How much of its work this pod has done, if it can be asked.
+pub(crate) async fn read_progress(observer: &Observer, pod: Option<&Pod>) -> Option<u8> {
+    let address = pod::address(pod?, names::PROGRESS_PORT)?;
+    observer.brokers.progress(&address).await
+}
+
+pub(crate) fn outcome(pod: &Pod) -> Attempt<'_> {
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    match (phase, terminated(pod)) {
+        (Some("Succeeded"), Some(end)) => Attempt::Succeeded(end),
+        (Some("Failed"), _) if is_disrupted(pod) => Attempt::Disrupted,
+        (Some("Failed"), end) => Attempt::Failed(end),
+        // It has ended, and says nothing of how.
+        (Some("Succeeded"), None) => Attempt::Disrupted,
+        _ => Attempt::Running,
+    }
+}
+
+pub(crate) fn has_ended(job: &Job) -> bool {
+    let conditions = job
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.into_iter().any(|condition| {
+        matches!(condition.type_.as_str(), "Complete" | "Failed") && condition.status == "True"
+    })
+}
+
+fn terminated(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
+    let own = containers
+        .iter()
+        .find(|container| container.name == names::CONTAINER)?;
+    own.state.as_ref()?.terminated.as_ref()
+}
+
+fn is_disrupted(pod: &Pod) -> bool {
+    let conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions
+        .into_iter()
+        .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True")
+}
+
+/// Whether a Job, as JSON, ended well.
+pub(crate) fn is_complete(job: &Value) -> bool {
+    let conditions = job["status"]["conditions"].as_array().into_iter().flatten();
+    conditions
+        .into_iter()
+        .any(|condition| condition["type"] == "Complete" && condition["status"] == "True")
+}
+
+/// How a live Job stands to the desired one, if there are any. It cannot be changed, and another image
+/// is no reason to begin anew: only what it is for is.
+pub(crate) fn of_job(desired: Option<&Value>, live: Option<&Value>, uid: &str) -> Option<Presence> {
+    let Some(live) = live else {
+        return desired.map(|_| Presence::Missing);
+    };
+    let source = |job: &Value| job["metadata"]["annotations"][names::SOURCE].clone();
+    Some(match ownership(live, uid) {
+        Presence::Current if desired.is_none_or(|desired| source(desired) != source(live)) => {
+            Presence::Surplus {
+                uid: live["metadata"]["uid"]
+                    .as_str()
+                    .unwrap_or_default()
+                    .to_owned(),
+            }
+        }
+        other => other,
+    })
+}

@@ -1,0 +1,111 @@
+//! The metadata of an object: the operator's own, and beside it what the spec has the object carry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::api::InheritedMetadata;
+use crate::names;
+
+/// Whose an object is.
+pub(crate) struct Owner<'a> {
+    /// The kind of the custom resource.
+    pub kind: &'a str,
+    /// Its name.
+    pub name: &'a str,
+    /// Its namespace.
+    pub namespace: &'a str,
+    /// Its uid.
+    pub uid: &'a str,
+    /// What its spec has every object carry.
+    pub inherited: &'a InheritedMetadata,
+}
+
+/// The metadata of the object `name` with these `labels` of the operator's.
+pub(crate) fn of(owner: &Owner<'_>, name: &str, labels: &BTreeMap<String, String>) -> Value {
+    let mut metadata = json!({
+        "name": name,
+        "namespace": owner.namespace,
+        "labels": labels,
+        "ownerReferences": [{
+            "apiVersion": "rivven.io/v1alpha1",
+            "kind": owner.kind,
+            "name": owner.name,
+            "uid": owner.uid,
+            "controller": true,
+        }],
+    });
+    label(&mut metadata, &owner.inherited.labels);
+    annotate(&mut metadata, &owner.inherited.annotations);
+    metadata
+}
+
+/// Adds labels of the spec.
+pub(crate) fn label(metadata: &mut Value, labels: &BTreeMap<String, String>) {
+    add(metadata, ("labels", names::LABELS), labels);
+}
+
+/// Adds annotations of the spec.
+pub(crate) fn annotate(metadata: &mut Value, annotations: &BTreeMap<String, String>) {
+    add(metadata, ("annotations", names::ANNOTATIONS), annotations);
+}
+
+/// Adds entries of the spec, and notes which those are: what others put on an object stays, and
+/// what the spec has no more must be known to be its own.
+fn add(metadata: &mut Value, (field, note): (&str, &str), entries: &BTreeMap<String, String>) {
+    if entries.is_empty() {
+        return;
+    }
+    let before = metadata["annotations"][note]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned();
+    let mut keys: BTreeSet<&str> = before.split(',').filter(|key| !key.is_empty()).collect();
+    for (key, value) in entries {
+        metadata[field][key] = json!(value);
+        keys.insert(key);
+    }
+    metadata["annotations"][note] = json!(keys.into_iter().collect::<Vec<_>>().join(","));
+}
+
+/// The metadata of the pods of a Job, and of Jobs that a CronJob makes.
+pub(crate) fn of_job_pods(inherited: &InheritedMetadata, own: &BTreeMap<String, String>) -> Value {
+    let mut labels = inherited.labels.clone();
+    labels.extend(own.clone());
+    let mut metadata = json!({ "labels": labels });
+    if !inherited.annotations.is_empty() {
+        metadata["annotations"] = json!(inherited.annotations);
+    }
+    metadata
+}
+
+/// Labels or annotations of pods: what every object carries, then what the spec says of pods.
+pub(crate) fn of_pods(
+    inherited: &BTreeMap<String, String>,
+    of_pods: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    inherited
+        .iter()
+        .chain(of_pods)
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect()
+}
+
+/// 16 hexadecimal digits.
+pub(crate) fn hash(parts: &[&[u8]]) -> String {
+    use std::fmt::Write;
+    let mut digest = Sha256::new();
+    for part in parts {
+        digest.update(u64::try_from(part.len()).unwrap_or_default().to_be_bytes());
+        digest.update(part);
+    }
+    digest
+        .finalize()
+        .iter()
+        .take(8)
+        .fold(String::with_capacity(16), |mut hex, byte| {
+            let _ = write!(hex, "{byte:02x}");
+            hex
+        })
+}

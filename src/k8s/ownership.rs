@@ -1,0 +1,86 @@
+//! Tells whether a live object belongs to a custom resource, and whether it is up to date.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_fsm::cluster::Presence;
+use serde_json::{Value, json};
+
+use super::compare;
+use crate::observer::Observer;
+
+pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
+    let mut owners = meta.owner_references.iter().flatten();
+    owners.any(|owner| owner.controller == Some(true) && owner.uid == uid)
+}
+
+/// As [`presence()`], but what the API server alters each time it is written is as good as
+/// wanted.
+pub(crate) fn compare_object(
+    observer: &Observer,
+    desired: &Value,
+    live: Option<&Value>,
+    uid: &str,
+) -> Presence {
+    match presence(desired, live, uid) {
+        Presence::Drifted
+            if live.is_some_and(|live| observer.refusals.is_altered(desired, live)) =>
+        {
+            Presence::Current
+        }
+        other => other,
+    }
+}
+
+/// Whether an object is controlled by another than the one with this uid, or by none.
+pub(crate) fn is_foreign(live: &Value, uid: &str) -> bool {
+    matches!(ownership(live, uid), Presence::Foreign { .. })
+}
+
+/// How a live object stands to the desired one.
+pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
+    let Some(live) = live else {
+        return Presence::Missing;
+    };
+    match ownership(live, uid) {
+        Presence::Current if compare::is_current(desired, live) => {
+            if compare::is_behind(desired, live) {
+                Presence::Stale
+            } else {
+                Presence::Current
+            }
+        }
+        Presence::Current => Presence::Drifted,
+        other => other,
+    }
+}
+
+/// Whose an object is. Its ownerReference has to name this uid as the controller: a label or a name
+/// proves nothing.
+pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
+    let owners = live
+        .pointer("/metadata/ownerReferences")
+        .and_then(Value::as_array);
+    let controller = owners.and_then(|owners| {
+        owners
+            .iter()
+            .find(|owner| owner["controller"] == json!(true))
+    });
+    match controller {
+        Some(owner) if owner["uid"] == json!(uid) => {
+            if live.pointer("/metadata/deletionTimestamp").is_some() {
+                Presence::Deleting
+            } else {
+                Presence::Current
+            }
+        }
+        Some(owner) => Presence::Foreign {
+            owner: format!(
+                "{} {}",
+                owner["kind"].as_str().unwrap_or("something"),
+                owner["name"].as_str().unwrap_or_default()
+            ),
+        },
+        None => Presence::Foreign {
+            owner: "somebody else (it has no controller)".to_owned(),
+        },
+    }
+}

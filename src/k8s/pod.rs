@@ -1,0 +1,287 @@
+//! A pod, a volume claim and a StatefulSet as the plain facts that decisions need.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{
+    ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
+use rivven_fsm::cluster as fsm;
+
+use super::redact::last_words;
+use crate::api::quantity::bytes;
+use crate::broker::BrokerAddress;
+use crate::names;
+
+/// Label of a claim by which deployment tools find what belongs to an application.
+pub const APPLICATION: &str = "app.kubernetes.io/instance";
+
+/// Label of a pod: the revision of its StatefulSet that it was made from.
+pub const REVISION: &str = "controller-revision-hash";
+
+/// Annotation that `kubectl rollout restart` puts on a pod template, and so on pods.
+pub const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
+
+/// Where a pod answers by HTTP on this port.
+pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
+    Some(BrokerAddress {
+        namespace: pod.namespace()?,
+        pod: pod.name_any(),
+        host: pod.status.as_ref()?.pod_ip.clone()?,
+        client_port: port,
+        api_port: port,
+        tls: None,
+        logins: Vec::new(),
+    })
+}
+
+/// The facts of a broker's pod.
+pub fn facts(pod: &Pod) -> fsm::Pod {
+    let status = pod.status.as_ref();
+    let container = container_status(pod);
+    let ready = condition(pod, "Ready");
+    fsm::Pod {
+        uid: pod.uid().unwrap_or_default(),
+        revision: pod.labels().get(REVISION).cloned().unwrap_or_default(),
+        ready: ready.is_some_and(|c| c.status == "True"),
+        ready_changed: ready
+            .and_then(|c| c.last_transition_time.as_ref())
+            .map(time),
+        created: pod
+            .metadata
+            .creation_timestamp
+            .as_ref()
+            .map_or(DateTime::UNIX_EPOCH, time),
+        orphan: pod
+            .metadata
+            .owner_references
+            .iter()
+            .flatten()
+            .all(|owner| owner.controller != Some(true)),
+        held: None,
+        restart_asked: pod
+            .annotations()
+            .get(names::RESTART)
+            .is_some_and(|value| value == "true"),
+        terminating: pod.metadata.deletion_timestamp.is_some(),
+        gone_by: pod.metadata.deletion_timestamp.as_ref().map(time),
+        unschedulable: condition(pod, "PodScheduled")
+            .filter(|c| c.status == "False")
+            .map(|c| fsm::Unschedulable {
+                message: c.message.clone().unwrap_or_default(),
+                since: c
+                    .last_transition_time
+                    .as_ref()
+                    .map_or(DateTime::UNIX_EPOCH, time),
+            }),
+        failed: status
+            .filter(|s| s.phase.as_deref() == Some("Failed"))
+            .map(|s| {
+                let words: Vec<&str> = [&s.reason, &s.message]
+                    .into_iter()
+                    .flatten()
+                    .map(String::as_str)
+                    .collect();
+                words.join(": ")
+            }),
+        container: container
+            .and_then(|c| c.state.as_ref())
+            .map_or(fsm::Container::Unreported, state),
+        restarts: container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or(0)),
+        last_exit: container.and_then(|container| last_exit(pod, container)),
+    }
+}
+
+/// The container's id, which tells one start of the broker from another. `None` while the container
+/// does not run.
+pub fn incarnation(pod: &Pod) -> Option<&str> {
+    let container = container_status(pod)?;
+    container.state.as_ref()?.running.as_ref()?;
+    container.container_id.as_deref()
+}
+
+/// When the running container started.
+pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
+    let running = container_status(pod)?.state.as_ref()?.running.as_ref()?;
+    running.started_at.as_ref().map(time)
+}
+
+fn container_status(pod: &Pod) -> Option<&ContainerStatus> {
+    pod.status
+        .as_ref()?
+        .container_statuses
+        .as_ref()?
+        .iter()
+        .find(|c| c.name == names::CONTAINER)
+}
+
+fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+    pod.status
+        .as_ref()?
+        .conditions
+        .as_ref()?
+        .iter()
+        .find(|c| c.type_ == kind)
+}
+
+fn state(state: &ContainerState) -> fsm::Container {
+    if state.running.is_some() {
+        fsm::Container::Running
+    } else if state.terminated.is_some() {
+        fsm::Container::Terminated
+    } else if let Some(waiting) = &state.waiting {
+        let (reason, message) = (
+            waiting.reason.clone().unwrap_or_default(),
+            waiting.message.clone().unwrap_or_default(),
+        );
+        fsm::Container::Waiting { reason, message }
+    } else {
+        fsm::Container::Unreported
+    }
+}
+
+fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
+    let ended = |state: &Option<ContainerState>| state.as_ref().and_then(|s| s.terminated.clone());
+    let exit = ended(&container.state).or_else(|| ended(&container.last_state))?;
+    Some(fsm::LastExit {
+        code: exit.exit_code,
+        reason: exit.reason.unwrap_or_default(),
+        log: last_words(exit.message.as_deref().unwrap_or_default()),
+        command: format!(
+            "kubectl logs -n {} {} -p",
+            pod.namespace().unwrap_or_default(),
+            pod.name_any()
+        ),
+    })
+}
+
+/// The facts of a broker's volume claim. It is the cluster's if it carries the cluster's uid.
+pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
+    let capacity = claim
+        .status
+        .as_ref()
+        .and_then(|status| status.capacity.as_ref());
+    fsm::Claim {
+        name: claim.name_any(),
+        uid: claim.uid().unwrap_or_default(),
+        ours: claim.labels().get(names::CLUSTER_UID).map(String::as_str) == Some(cluster_uid),
+        volume: claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.volume_name.clone()),
+        bound: claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound"),
+        deleting: claim.metadata.deletion_timestamp.is_some(),
+        application: claim.labels().get(APPLICATION).cloned(),
+        asked: claim
+            .annotations()
+            .get(names::ASKED)
+            .and_then(|bytes| bytes.parse().ok()),
+        asked_at: instant(claim, names::ASKED_AT),
+        resize: resize(claim),
+        refused: None,
+        requested: requested(claim).unwrap_or(0),
+        capacity: storage(capacity),
+        empty_since: instant(claim, names::EMPTY_SINCE),
+        usage: fsm::Usage::NotRead,
+        grows_to: claim
+            .annotations()
+            .get(names::GROWS_TO)
+            .and_then(|bytes| bytes.parse().ok()),
+    }
+}
+
+/// The facts of a cluster's StatefulSet, but for what only its specs tell: what its brokers ran
+/// well on, and what they lack.
+pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
+    let (spec, status) = (set.spec.as_ref(), set.status.as_ref());
+    // Before the controller has seen the last change, its status says nothing of the revision that
+    // pods are to have.
+    let caught_up = status.and_then(|status| status.observed_generation) >= set.metadata.generation;
+    let revision = status.and_then(|status| status.update_revision.clone());
+    let template = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
+    fsm::StatefulSet {
+        uid: set.uid().unwrap_or_default(),
+        replicas: spec
+            .and_then(|spec| spec.replicas?.try_into().ok())
+            .unwrap_or(0)
+            .min(names::MOST_ORDINALS),
+        update_revision: revision.filter(|revision| caught_up && !revision.is_empty()),
+        claim_bytes: template.and_then(requested).unwrap_or(0),
+        proven: false,
+        outdated: None,
+        deleting: set.metadata.deletion_timestamp.is_some(),
+    }
+}
+
+/// The size in bytes that a claim asks for.
+fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
+    storage(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref())
+}
+
+fn storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<u64> {
+    bytes(&resources?.get("storage")?.0)
+}
+
+/// The time that is noted on a claim.
+fn instant(claim: &PersistentVolumeClaim, annotation: &str) -> Option<DateTime<Utc>> {
+    let noted = DateTime::parse_from_rfc3339(claim.annotations().get(annotation)?);
+    noted.ok().map(|noted| noted.to_utc())
+}
+
+/// How far a claim's growth is. The older condition tells of a file system, the newer status of
+/// what cannot be done.
+fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
+    let Some(status) = &claim.status else {
+        return fsm::Resize::NotReported;
+    };
+    let conditions = status
+        .conditions
+        .iter()
+        .flatten()
+        .filter(|condition| condition.status == "True");
+    let error = conditions.clone().find(|c| {
+        matches!(
+            c.type_.as_str(),
+            "ControllerResizeError" | "NodeResizeError"
+        )
+    });
+    let infeasible = status
+        .allocated_resource_statuses
+        .iter()
+        .flatten()
+        .map(|(_, status)| status);
+    let infeasible = infeasible
+        .clone()
+        .find(|status| status.ends_with("Infeasible") || status.ends_with("Failed"));
+    if error.is_some() || infeasible.is_some() {
+        let words = error
+            .and_then(|condition| condition.message.clone())
+            .filter(|words| !words.is_empty());
+        let why = words
+            .or_else(|| infeasible.cloned())
+            .unwrap_or_else(|| "the storage reports an error".to_owned());
+        // The condition alone also stands there between two attempts.
+        return if infeasible.is_some() {
+            fsm::Resize::Failed { why }
+        } else {
+            fsm::Resize::Failing { why }
+        };
+    }
+    let pending = conditions
+        .clone()
+        .any(|condition| condition.type_ == "FileSystemResizePending");
+    if pending {
+        fsm::Resize::FileSystem
+    } else {
+        fsm::Resize::NotReported
+    }
+}
+
+/// Kubernetes' time as ours.
+pub fn time(time: &Time) -> DateTime<Utc> {
+    DateTime::from_timestamp(time.0.as_second(), 0).unwrap_or_default()
+}

@@ -1,0 +1,53 @@
+//! What brokers and workers have in common.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use serde_json::{Value, json};
+
+use super::metadata::label;
+use crate::api::SecurityContextSpec;
+
+/// What Pod Security "restricted" asks of a pod, with the user and group of the spec, unless
+/// the platform assigns them.
+pub(crate) fn security_context(ids: &SecurityContextSpec) -> Value {
+    let mut context =
+        json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
+    if !ids.assigned_by_platform {
+        context["runAsUser"] = json!(ids.run_as_user);
+        context["runAsGroup"] = json!(ids.fs_group);
+        context["fsGroup"] = json!(ids.fs_group);
+    }
+    context
+}
+
+/// Constraints as the spec has them. One without a selector counts no pod and spreads nothing: it
+/// gets that of the pods.
+pub(crate) fn spread(
+    constraints: &[TopologySpreadConstraint],
+    selector: &BTreeMap<String, String>,
+) -> Value {
+    let mut constraints = json!(constraints);
+    for constraint in constraints.as_array_mut().into_iter().flatten() {
+        if constraint["labelSelector"].is_null() {
+            constraint["labelSelector"] = json!({ "matchLabels": selector });
+        }
+    }
+    constraints
+}
+
+/// A `ServiceMonitor`. `labels`: those by which Prometheus selects it.
+pub(crate) fn service_monitor(
+    mut metadata: Value,
+    labels: &BTreeMap<String, String>,
+    selector: &BTreeMap<String, String>,
+    endpoint: &Value,
+) -> Value {
+    label(&mut metadata, labels);
+    json!({
+        "apiVersion": "monitoring.coreos.com/v1",
+        "kind": "ServiceMonitor",
+        "metadata": metadata,
+        "spec": { "selector": { "matchLabels": selector }, "endpoints": [endpoint] },
+    })
+}

@@ -1,0 +1,82 @@
+//! What must be remembered of a custom resource: its annotations [`REMEMBERED`], of which
+//! `status.remembered` has a copy.
+//!
+//! Each place can lose them. The status may be cleared. `kubectl replace`, and with it Argo CD's
+//! `Replace=true` and `helm --force`, takes off every annotation that the file does not have, and
+//! the finalizer with them. So where the finalizer is missing, the copy fills in what is missing.
+//! Where it is there, the annotations alone count: somebody may have taken one off on purpose.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::names::{CANARY, FINALIZER, REMEMBERED};
+
+/// New annotations go here, because the length of [`REMEMBERED`] is part of its public type.
+fn keys() -> impl Iterator<Item = &'static str> {
+    REMEMBERED.into_iter().chain([CANARY])
+}
+
+/// Those of these annotations that must be remembered.
+pub fn of(annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
+    keys().filter_map(entry).collect()
+}
+
+/// Gives an object, as it was read, the annotations back that somebody replaced.
+pub(crate) fn recall(object: &mut Value) {
+    let finalizers = object
+        .pointer("/metadata/finalizers")
+        .and_then(Value::as_array);
+    if finalizers.is_some_and(|finalizers| finalizers.iter().any(|name| name == FINALIZER)) {
+        return;
+    }
+    let Some(Value::Object(copy)) = object.pointer("/status/remembered").cloned() else {
+        return;
+    };
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else {
+        return;
+    };
+    let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
+    if let Some(annotations) = annotations.as_object_mut() {
+        for (key, value) in copy
+            .into_iter()
+            .filter(|(key, _)| keys().any(|remembered| remembered == key))
+        {
+            annotations.entry(key).or_insert(value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_counts_where_the_finalizer_is_gone_too() {
+        let object = |finalizers: &[&str], annotations: Value| {
+            let remembered =
+                json!({ "rivven.io/formed": "u", "rivven.io/moves": "m", "of/somebody": "1" });
+            let mut object = json!({
+                "metadata": { "name": "x", "finalizers": finalizers, "annotations": annotations },
+                "status": { "remembered": remembered },
+            });
+            recall(&mut object);
+            object["metadata"]["annotations"].take()
+        };
+        assert_eq!(
+            object(&[], json!({})),
+            json!({ "rivven.io/formed": "u", "rivven.io/moves": "m" })
+        );
+        let newer = json!({ "rivven.io/formed": "v" });
+        assert_eq!(
+            object(&["others/hold"], newer),
+            json!({ "rivven.io/formed": "v", "rivven.io/moves": "m" })
+        );
+        assert_eq!(
+            object(&[FINALIZER], json!({})),
+            json!({}),
+            "taken off on purpose"
+        );
+    }
+}

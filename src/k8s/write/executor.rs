@@ -1,0 +1,81 @@
+//! The only code that writes, to Kubernetes or to a broker. It runs the steps that were decided and
+//! decides nothing.
+
+use std::sync::Arc;
+
+use kube::Client;
+use kube::runtime::events::Reporter;
+use parking_lot::Mutex;
+use tokio::time::sleep_until;
+
+use super::apply::MANAGER;
+use super::error::StepError;
+use super::event_correlator::EventCorrelator;
+use crate::memory::Refusals;
+use crate::process::leader::Rights;
+
+/// What may be written now, by what the process knows of its lease.
+pub type MayWrite = Arc<dyn Fn() -> Rights + Send + Sync>;
+
+/// Runs steps.
+#[derive(Clone)]
+pub struct Executor {
+    pub(crate) client: Client,
+    may_write: MayWrite,
+    pub(super) reporter: Reporter,
+    /// What was refused, and what the API server made of objects that were written.
+    pub(crate) refusals: Refusals,
+    pub(super) correlator: Arc<Mutex<EventCorrelator>>,
+}
+
+impl Executor {
+    /// An executor that writes through `client` what `may_write` allows.
+    pub fn new(client: Client, may_write: MayWrite) -> Self {
+        let reporter = Reporter {
+            controller: MANAGER.to_owned(),
+            instance: std::env::var("POD_NAME").ok(),
+        };
+        Self {
+            client,
+            may_write,
+            reporter,
+            refusals: Refusals::default(),
+            correlator: Arc::default(),
+        }
+    }
+
+    /// The same, which remembers where an observer looks what was refused, and what the API server
+    /// made of objects.
+    #[must_use]
+    pub fn noting(self, refusals: Refusals) -> Self {
+        Self { refusals, ..self }
+    }
+
+    /// Asked before every single write. Kubernetes has no fencing. Two things close the race
+    /// between an old leader that is slow and the new one: no write begins after the old leader's
+    /// own deadline, and every write that could hurt carries a uid or a resourceVersion.
+    ///
+    /// This is for writes that are refused to the second of two leaders, and for Events.
+    pub(crate) fn may_write(&self) -> Result<(), StepError> {
+        match (self.may_write)() {
+            Rights::Nothing => Err(StepError::NotLeading),
+            Rights::Guarded(_) | Rights::Everything => Ok(()),
+        }
+    }
+
+    /// The same for all that somebody would have to undo if an earlier leader did it too: what is
+    /// asked of brokers, and what stops or deletes. If one may still be writing, this waits until
+    /// that is over. What was decided meanwhile is decided anew: it does not know what that leader
+    /// did last.
+    pub(crate) async fn may_act(&self) -> Result<(), StepError> {
+        match (self.may_write)() {
+            Rights::Nothing => Err(StepError::NotLeading),
+            Rights::Everything => Ok(()),
+            Rights::Guarded(until) => {
+                sleep_until(until).await;
+                let why = "an earlier leader could write until now";
+                Err(StepError::Moved(why.to_owned()))
+            }
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Writes objects, statuses and Events, while this process holds the Lease.
+
+pub(crate) mod apply;
+pub(crate) mod error;
+mod event_correlator;
+mod events;
+pub(crate) mod executor;
+pub(crate) mod patch;
+pub(crate) mod status;

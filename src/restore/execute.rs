@@ -1,0 +1,49 @@
+//! The steps of a restore into a running cluster.
+
+use k8s_openapi::api::batch::v1::Job;
+use kube::ResourceExt;
+use kube::api::PropagationPolicy;
+use rivven_fsm::restore::Step;
+use serde_json::json;
+
+use super::observe::RestoreView;
+use crate::api::RivvenRestore;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Runs one step of a restore. The answer is what was done, for a person.
+pub(crate) async fn restore_step(
+    executor: &Executor,
+    restore: &mut RivvenRestore,
+    view: &RestoreView,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::Note(_) | Step::Apply => executor.may_write()?,
+        Step::Delete { .. } => executor.may_act().await?,
+    }
+    match step {
+        Step::Note(outcome) => {
+            let noted = json!(outcome).to_string();
+            executor
+                .annotate(restore, names::LAST_RESTORE, &noted)
+                .await?;
+            Ok(format!(
+                "noted that {} records were written",
+                if outcome.dry_run { 0 } else { outcome.written }
+            ))
+        }
+        Step::Apply => executor.write(view.desired.as_ref(), None, None).await,
+        Step::Delete { uid } => {
+            let namespace = restore.namespace().unwrap_or_default();
+            let name = names::publish(&restore.name_any());
+            // Not before its pods are gone: two must not write into one topic.
+            let policy = Some(PropagationPolicy::Foreground);
+            executor
+                .delete::<Job>(&namespace, &name, uid, policy)
+                .await?;
+            Ok(format!("Job {name} deleted"))
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! RivvenRestore.
+
+pub(crate) mod execute;
+pub(crate) mod observe;
+pub(crate) mod render;
+pub(crate) mod status;

@@ -1,0 +1,160 @@
+//! A restore into a running cluster: the Job that makes it, and what its pods tell.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chrono::{DateTime, Utc};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use kube::ResourceExt;
+use rivven_fsm::Reason;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::restore::{self as fsm, Outcome};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::render;
+use crate::api::RivvenRestore;
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs, read_progress};
+use crate::k8s::key::identity;
+use crate::k8s::pod;
+use crate::k8s::read::cached_or_read;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::archive::{archive_prerequisites, archive_unsupported};
+use crate::shared::canary;
+
+/// What was seen of a restore, and what the steps that may follow write.
+pub struct RestoreView {
+    /// What decisions are made from.
+    pub observation: fsm::Observation,
+    /// How much of the records is written, in hundredths, while that is under way.
+    pub progress: Option<u8>,
+    /// The Job that is wanted.
+    pub desired: Option<Value>,
+}
+
+/// What a pod says that has restored, as `rivven-backup restore --result` writes it.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Said {
+    written: u64,
+    there: u64,
+    headers_lost: u64,
+}
+
+/// Looks at a restore.
+pub(crate) async fn observe_restore(
+    observer: &Observer,
+    restore: &RivvenRestore,
+    now: DateTime<Utc>,
+) -> Result<RestoreView, ObserveError> {
+    let ([namespace, name, uid], spec) = (identity(&restore.metadata), &restore.spec);
+    let noted = restore
+        .annotations()
+        .get(names::LAST_RESTORE)
+        .and_then(|noted| serde_json::from_str(noted).ok());
+    let mut observation = fsm::Observation {
+        recorded: restore
+            .status
+            .as_ref()
+            .and_then(|status| status.phase)
+            .map(Into::into),
+        deletion: restore.metadata.deletion_timestamp.is_some(),
+        requested: fsm::RequestedSpec {
+            what: render::what(spec),
+            problems: spec.problems(name),
+            unsupported: archive_unsupported(observer, namespace, &spec.cluster_ref.name),
+        },
+        cluster: canary::referred_despite(
+            observer,
+            namespace,
+            &spec.cluster_ref,
+            &[Reason::RecordsGone],
+        ),
+        prerequisites: Vec::new(),
+        job: None,
+        noted,
+        unnoted: None,
+        failed: None,
+        running: None,
+    };
+    if observation.deletion || observation.done().is_some() {
+        return Ok(RestoreView {
+            observation,
+            progress: None,
+            desired: None,
+        });
+    }
+    observation.prerequisites = archive_prerequisites(observer, namespace, &spec.source).await?;
+    let image = observer.backup_image.as_deref().unwrap_or_default();
+    let desired = render::job([namespace, name, uid], spec, image);
+    let live = cached_or_read(
+        observer,
+        &observer.caches.jobs,
+        namespace,
+        &names::publish(name),
+    )
+    .await?;
+    observation.job = of_job(Some(&desired), live.as_ref(), uid);
+    let mut running = None;
+    if let (Some(Presence::Current), Some(live)) = (&observation.job, &live) {
+        running = add_attempts(
+            observer,
+            &mut observation,
+            namespace,
+            live,
+            (spec.dry_run, now),
+        );
+    }
+    Ok(RestoreView {
+        progress: read_progress(observer, running.as_deref()).await,
+        observation,
+        desired: Some(desired),
+    })
+}
+
+/// Adds what became of the pods. The answer is the one that is at work.
+fn add_attempts(
+    observer: &Observer,
+    observation: &mut fsm::Observation,
+    namespace: &str,
+    job: &Value,
+    (dry_run, now): (bool, DateTime<Utc>),
+) -> Option<Arc<Pod>> {
+    let what = observation.requested.what.clone();
+    let done = |end: Option<&ContainerStateTerminated>| {
+        let said = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
+        let Said {
+            written,
+            there,
+            headers_lost,
+        } = said.unwrap_or_default();
+        Outcome {
+            at: end
+                .and_then(|end| end.finished_at.as_ref())
+                .map_or(now, pod::time),
+            written,
+            there,
+            headers_lost,
+            dry_run,
+            what: what.clone(),
+        }
+    };
+    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let mut running = None;
+    for attempt in pods_of_jobs(observer, namespace, &BTreeSet::from([uid])) {
+        match outcome(&attempt) {
+            Attempt::Succeeded(end) => observation.unnoted = Some(done(Some(end))),
+            Attempt::Failed(_) => observation.failed = Some(pod::facts(&attempt)),
+            Attempt::Running => running = Some(Arc::clone(&attempt)),
+            Attempt::Disrupted => {}
+        }
+    }
+    observation.running = running.as_deref().map(pod::facts);
+    // Somebody may have deleted its pod.
+    if observation.unnoted.is_none() && is_complete(job) {
+        observation.unnoted = Some(done(None));
+    }
+    running
+}

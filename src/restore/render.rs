@@ -1,0 +1,67 @@
+//! The Job that writes saved records into a running cluster.
+
+use serde_json::{Value, json};
+
+use crate::api::RivvenRestoreSpec;
+use crate::k8s::metadata::{self, Owner};
+use crate::k8s::pod_spec;
+use crate::names;
+use crate::shared::archive_job::{self, RESULT, Run};
+
+/// Hash of what is restored, and whether that is only tried. How its pods run does not matter.
+pub fn what(spec: &RivvenRestoreSpec) -> String {
+    let what = json!([
+        spec.cluster_ref.name,
+        spec.source,
+        spec.point,
+        spec.topics,
+        spec.rename,
+        spec.dry_run,
+    ]);
+    metadata::hash(&[what.to_string().as_bytes()])
+}
+
+/// The Job of the restore with this name and uid.
+pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &str) -> Value {
+    let owner = Owner {
+        kind: "RivvenRestore",
+        name,
+        namespace,
+        uid,
+        inherited: &spec.inherited_metadata,
+    };
+    let labels = names::publish_labels(name);
+    let mut metadata = metadata::of(&owner, &names::publish(name), &labels);
+    // Everything that makes another Job necessary, also one whose pods were refused.
+    metadata["annotations"][names::SOURCE] =
+        json!(metadata::hash(&[json!(spec).to_string().as_bytes()]));
+    let target = names::client_service(&spec.cluster_ref.name);
+    let mut options = vec![
+        ("--source", Some(archive_job::place(&spec.source))),
+        ("--point", spec.point.clone()),
+        ("--target", Some(format!("{target}:{}", names::CLIENT_PORT))),
+        ("--result", Some(RESULT.to_owned())),
+    ];
+    options.extend(archive_job::topics(&spec.topics));
+    let renamed = spec.rename.iter();
+    options.extend(renamed.map(|(old, new)| ("--rename", Some(format!("{old}={new}")))));
+    let mut security_context = pod_spec::security_context(&spec.security_context);
+    security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
+    let run = Run {
+        image,
+        archive: &spec.source,
+        service_account: spec.service_account_name.as_deref(),
+        security_context,
+        resources: spec.resources.as_ref(),
+        command: "restore",
+        options,
+    };
+    let mut job = run.job_spec(&metadata::of_job_pods(&spec.inherited_metadata, &labels));
+    if spec.dry_run {
+        let arguments = &mut job["template"]["spec"]["containers"][0]["args"];
+        if let Some(arguments) = arguments.as_array_mut() {
+            arguments.push(json!("--dry-run"));
+        }
+    }
+    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job })
+}

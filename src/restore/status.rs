@@ -1,0 +1,39 @@
+//! Builds the status of a restore.
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::{Decision, restore};
+
+use crate::api::{BlockedBy, RivvenRestore, RivvenRestoreStatus};
+use crate::k8s::remembered;
+use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
+
+/// The status of a restore into a running cluster.
+pub fn restore(
+    object: &RivvenRestore,
+    seen: &restore::Observation,
+    progress: Option<u8>,
+    decision: &Decision<restore::Step>,
+    now: DateTime<Utc>,
+) -> RivvenRestoreStatus {
+    let (before, done) = (object.status.as_ref(), seen.done());
+    RivvenRestoreStatus {
+        phase: Some(decision.phase.into()),
+        reason: Some(decision.reason.as_str().to_owned()),
+        message: Some(decision.message.clone()),
+        observed_generation: object.metadata.generation,
+        progress: progress.map(hundredths),
+        finished: done.map(|done| kubernetes_time(done.at)),
+        written: done.map(|done| done.written),
+        there: done.map(|done| done.there),
+        headers_lost: done.map(|done| done.headers_lost),
+        conditions: conditions(
+            decision,
+            before.map_or(&[], |s| s.conditions.as_slice()),
+            object.metadata.generation,
+            &kubernetes_time(now),
+        ),
+        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        remembered: remembered::of(object.annotations()),
+    }
+}

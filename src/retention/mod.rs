@@ -1,0 +1,215 @@
+//! Deletes the expired records of a cluster whose brokers do not do it themselves.
+//!
+//! A controller of its own: the broker may have to read whole files, and nothing else about a
+//! cluster is to wait for that.
+
+pub(crate) mod execute;
+pub(crate) mod observe;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use kube::core::DeserializeGuard;
+use kube::runtime::controller::Action;
+use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
+use rivven_fsm::retention::{Expired, Schedule};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use self::execute::delete_expired;
+use self::observe::{
+    RetentionTarget, expired_offsets, partition_logs, record_sizes, remember_retention,
+    retention_target, topics_and_time,
+};
+use crate::api::RivvenCluster;
+use crate::k8s::permits::Permits;
+use crate::k8s::write::error::StepError;
+use crate::reconcile::context::{Context, ReconcileError};
+use crate::shared::canary;
+
+/// How many clusters are read at once: a page of records may take 20 MiB of memory.
+const READERS: usize = 2;
+/// How many pages of a cluster are read before what expired is deleted, and others have their turn.
+const PAGES: usize = 100;
+/// How long a write to the canary topic counts as proof that the disk is not full.
+const WRITABLE_FOR: Duration = Duration::from_secs(1);
+
+/// What is known of each cluster.
+pub(crate) struct Retentions {
+    /// By its uid.
+    schedules: Mutex<HashMap<String, Schedule>>,
+    /// Each namespace takes one reader, so that slow brokers of one team leave the other to the rest.
+    readers: Permits,
+}
+
+impl Default for Retentions {
+    fn default() -> Self {
+        Self {
+            schedules: Mutex::default(),
+            readers: Permits::new(READERS),
+        }
+    }
+}
+
+impl Retentions {
+    pub(crate) fn forget(&self, uid: &str) {
+        drop(self.take(uid));
+    }
+
+    fn take(&self, uid: &str) -> Option<Schedule> {
+        self.schedules.lock().remove(uid)
+    }
+
+    fn put(&self, uid: String, schedule: Schedule) {
+        self.schedules.lock().insert(uid, schedule);
+    }
+}
+
+pub(crate) async fn reconcile(
+    object: Arc<DeserializeGuard<RivvenCluster>>,
+    ctx: Arc<Context>,
+) -> Result<Action, ReconcileError> {
+    ctx.observer.caches().synced(object.meta()).await;
+    let Ok(cluster) = &object.0 else {
+        return Ok(Action::await_change());
+    };
+    let Some(target) = retention_target(&ctx.observer, cluster).await else {
+        return Ok(Action::requeue(ctx.resync));
+    };
+    let uid = cluster.uid().unwrap_or_default();
+    // Nobody else looks at this cluster meanwhile.
+    let mut schedule = ctx.retentions.take(&uid).unwrap_or_default();
+    if schedule.is_due(
+        &target.incarnation,
+        &target.rules,
+        ctx.now().timestamp_millis(),
+    ) {
+        let outcome = look(&ctx, cluster, &target, &mut schedule).await;
+        if let Err(error) = &outcome {
+            warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
+            schedule.give_up();
+        }
+        remember_retention(
+            &ctx.observer,
+            &uid,
+            &target.rules,
+            outcome.err().map(|error| error.to_string()),
+        );
+    }
+    let wait = schedule.wait(ctx.now().timestamp_millis(), ctx.resync);
+    ctx.retentions.put(uid, schedule);
+    Ok(Action::requeue(wait))
+}
+
+async fn look(
+    ctx: &Context,
+    cluster: &RivvenCluster,
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+) -> Result<(), StepError> {
+    let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
+    let (listed, told) = topics_and_time(&ctx.observer, target).await?;
+    for shortened in schedule.begin(&target.rules, listed, now, told) {
+        let (reason, note) = shortened.announcement(grace);
+        ctx.executor
+            .tell_warning(cluster, "DeleteExpired", reason, note)
+            .await;
+    }
+    let mut failed = weigh(ctx, target, schedule, grace).await.err();
+    let mut writable = None;
+    let mut answers = std::pin::pin!(expired_offsets(
+        &ctx.observer,
+        target,
+        schedule.questions(grace)
+    ));
+    while let Some((question, answer)) = answers.next().await {
+        match answer {
+            Ok(answer) => {
+                let expired = schedule.learn(&question, &answer);
+                failed = delete(ctx, (cluster, &mut writable), target, schedule, expired)
+                    .await
+                    .err()
+                    .or(failed);
+            }
+            Err(error) => failed = Some(error.into()),
+        }
+    }
+    while let Some(expired) = schedule.answered() {
+        failed = delete(
+            ctx,
+            (cluster, &mut writable),
+            target,
+            schedule,
+            Some(expired),
+        )
+        .await
+        .err()
+        .or(failed);
+    }
+    schedule.over(grace);
+    failed.map_or(Ok(()), Err)
+}
+
+/// Finds out how large the partitions are that may only grow to a size, by reading their newest
+/// records.
+async fn weigh(
+    ctx: &Context,
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+    grace: Duration,
+) -> Result<(), StepError> {
+    let logs = partition_logs(&ctx.observer, target, &schedule.to_weigh(grace)).await?;
+    schedule.see(logs);
+    for _ in 0..PAGES {
+        let Some(unread) = schedule.unread() else {
+            break;
+        };
+        let _reader = ctx
+            .retentions
+            .readers
+            .acquire(&target.address.namespace)
+            .await;
+        if let Some(page) = record_sizes(&ctx.observer, target, &unread).await? {
+            schedule.weigh(unread, &page);
+        }
+    }
+    Ok(())
+}
+
+/// `writable`: when the broker last accepted a write.
+async fn delete(
+    ctx: &Context,
+    (cluster, writable): (&RivvenCluster, &mut Option<Instant>),
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+    expired: Option<Expired>,
+) -> Result<(), StepError> {
+    let Some(Expired { topic, offsets }) = expired else {
+        return Ok(());
+    };
+    let deleted = async {
+        // Closes the race with a disk that has just filled: after a deletion the broker would accept
+        // records again, and lose them at its next start.
+        if writable.is_none_or(|at| at.elapsed() > WRITABLE_FOR) {
+            canary::write(ctx, cluster).await?;
+            *writable = Some(Instant::now());
+        }
+        delete_expired(
+            &ctx.executor,
+            ctx.observer.brokers(),
+            target,
+            &topic,
+            &offsets,
+        )
+        .await
+    };
+    if let Err(error) = deleted.await {
+        schedule.forget(&topic);
+        return Err(error);
+    }
+    info!(broker = target.address.pod, topic, before = ?offsets, "expired records deleted");
+    Ok(())
+}

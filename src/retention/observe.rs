@@ -1,0 +1,269 @@
+//! How much of the records of a cluster's topics is kept, where its brokers delete none by
+//! themselves.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt;
+use parking_lot::Mutex;
+use rivven_fsm::retention::{
+    Aged, Kept, Listed, Log, Millis, NO_LIMIT, Owner, Question, Rules, Scope, Unread, Weighed, kept,
+};
+
+use crate::api::{RivvenCluster, RivvenTopic};
+use crate::broker::capabilities::ANNOTATION;
+use crate::broker::{self, BrokerAddress, Token, as_reported, capabilities};
+use crate::k8s::key::ClusterKey;
+use crate::observer::Observer;
+use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
+use crate::shared::auth_secret::read_auth_secret;
+use crate::shared::brokers::admin_broker;
+use crate::shared::cluster_ref::{serves, unreadable_scopes};
+use crate::shared::topic_owner::manages_topic;
+
+/// How many partitions are asked about at once, on one connection: the broker works off its
+/// requests one by one.
+const AT_ONCE: usize = 8;
+
+/// What the last look at the retention of each cluster told, by its uid.
+pub(crate) type Outcomes = Arc<Mutex<HashMap<String, Outcome>>>;
+
+/// What a look at the retention of a cluster told.
+#[derive(Clone, Default)]
+pub(crate) struct Outcome {
+    /// Why expired records could not be deleted.
+    pub(crate) failure: Option<String>,
+    /// The fewest bytes that are kept of a partition.
+    pub(crate) fewest_bytes: Option<u64>,
+}
+
+/// What was seen of a cluster whose old records are to be deleted.
+pub struct RetentionTarget {
+    /// Its broker.
+    pub address: BrokerAddress,
+    /// Which start of it.
+    pub incarnation: String,
+    /// The token of its admin API.
+    pub token: Option<Token>,
+    /// How much is kept.
+    pub rules: Rules,
+}
+
+/// Looks at a cluster. `None`: nothing is to be deleted, or not now.
+pub(crate) async fn retention_target(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+) -> Option<RetentionTarget> {
+    let (namespace, name) = (cluster.namespace()?, cluster.name_any());
+    let uid = cluster.uid()?;
+    let status = cluster.status.as_ref().filter(|status| serves(status))?;
+    if cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    let versions = status.version.as_deref().unwrap_or_default().split(',');
+    let said = cluster.annotations().get(ANNOTATION).map(String::as_str);
+    let able = as_reported(capabilities(""), "", versions, said);
+    if !is_ours(&able) {
+        return None;
+    }
+    // Somebody may have paused it or changed its spec since.
+    let progress = &observer.caches.progress;
+    if progress
+        .unread_in::<RivvenCluster>(&namespace)
+        .or(progress.unread_in::<StatefulSet>(&namespace))
+        .is_some()
+    {
+        return None;
+    }
+    let key = ClusterKey {
+        namespace: &namespace,
+        name: &name,
+        uid: &uid,
+    };
+    let spec = accepted_spec(observer, key)?;
+    let scope = scope(&spec)?;
+    let keys = read_auth_secret(observer, key).await.keys;
+    let (address, incarnation) = admin_broker(
+        observer,
+        key,
+        status.ready_replicas.unwrap_or(0),
+        keys.as_ref(),
+    )
+    .await?;
+    let time = Millis::from(spec.config.log_retention_hours) * 3_600_000;
+    let bytes = Some(spec.config.log_retention_bytes)
+        .filter(|bytes| *bytes >= 0)
+        .unwrap_or(NO_LIMIT);
+    let default = Kept { time, bytes };
+    let unread = unreadable_scopes::<RivvenTopic>(observer, &namespace, &name);
+    let rules = Rules {
+        scope,
+        default,
+        named: topic_limits(observer, cluster, scope, &unread),
+        all_read: unread.is_empty(),
+    };
+    Some(RetentionTarget {
+        address,
+        incarnation,
+        token: keys.map(|keys| keys.token),
+        rules,
+    })
+}
+
+/// The topics on the broker, and what time it is there.
+pub(crate) async fn topics_and_time(
+    observer: &Observer,
+    target: &RetentionTarget,
+) -> Result<(Vec<Listed>, Millis), broker::Error> {
+    let listing = observer
+        .brokers
+        .topics(
+            &target.address,
+            &target.incarnation,
+            false,
+            target.token.as_ref(),
+        )
+        .await?;
+    let told = listing.now().ok_or_else(|| {
+        broker::Error::Protocol(
+            "the broker does not tell the time: is its dashboard switched off?".to_owned(),
+        )
+    })?;
+    let topic = |name: String| {
+        let shown = listing
+            .state(&name)
+            .map(|state| (state.partitions, Arc::clone(&state.config)));
+        Listed { name, shown }
+    };
+    Ok((listing.names().into_iter().map(topic).collect(), told))
+}
+
+/// How far the partitions of these topics go.
+pub(crate) async fn partition_logs(
+    observer: &Observer,
+    target: &RetentionTarget,
+    topics: &BTreeSet<String>,
+) -> Result<BTreeMap<String, Vec<Log>>, broker::Error> {
+    match &target.token {
+        Some(token) if !topics.is_empty() => {
+            observer.brokers.logs(&target.address, token, topics).await
+        }
+        _ => Ok(BTreeMap::new()),
+    }
+}
+
+/// What some records weigh. Of a topic that was deleted since, nothing is known.
+pub(crate) async fn record_sizes(
+    observer: &Observer,
+    target: &RetentionTarget,
+    unread: &Unread,
+) -> Result<Option<Vec<Weighed>>, broker::Error> {
+    match observer
+        .brokers
+        .weigh(&target.address, &target.incarnation, unread)
+        .await
+    {
+        Err(error) if error.is_not_found() => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// The answers to questions about partitions, in their order. Of one that was deleted since
+/// there is none.
+pub(crate) fn expired_offsets(
+    observer: &Observer,
+    target: &RetentionTarget,
+    questions: Vec<Question>,
+) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
+    let answers = futures::stream::iter(questions).map(async |question| {
+        let partition = (question.topic.as_str(), question.partition);
+        let answer = observer
+            .brokers
+            .aged(
+                &target.address,
+                &target.incarnation,
+                partition,
+                question.before,
+            )
+            .await;
+        (question, answer)
+    });
+    let is_there = |answer: &Result<Aged, broker::Error>| {
+        !answer.as_ref().is_err_and(broker::Error::is_not_found)
+    };
+    answers
+        .buffered(AT_ONCE)
+        .filter(move |(_, answer)| std::future::ready(is_there(answer)))
+}
+
+/// Notes what a look at the retention of a cluster told, and why expired records could not be
+/// deleted, if so.
+pub(crate) fn remember_retention(
+    observer: &Observer,
+    uid: &str,
+    rules: &Rules,
+    failure: Option<String>,
+) {
+    let told = Outcome {
+        failure,
+        fewest_bytes: rules.fewest_bytes(),
+    };
+    observer
+        .retention_outcomes
+        .lock()
+        .insert(uid.to_owned(), told);
+}
+
+/// Forgets the retention of a cluster that is gone.
+pub(crate) fn forget_retention(observer: &Observer, uid: &str) {
+    observer.retention_outcomes.lock().remove(uid);
+}
+
+/// How much is kept of each topic that a `RivvenTopic` names.
+fn topic_limits(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    scope: Scope,
+    unread: &[Option<String>],
+) -> BTreeMap<String, Kept> {
+    let mut named = BTreeMap::new();
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let is_read = |home: &str| {
+        unread
+            .iter()
+            .all(|scope| scope.as_deref().is_some_and(|only| only != home))
+    };
+    for (home, object) in observer.caches.topic_names.of(Some((&namespace, &name))) {
+        // What it says now may be another thing.
+        if !is_read(&home) {
+            continue;
+        }
+        let Some(found) = observer.caches.topics.get(&home, &object) else {
+            continue;
+        };
+        let Ok(topic) = found.unpack() else {
+            // It manages the topic, and nobody knows how much is to be kept.
+            if let Some(topic) = found.outline() {
+                named.entry(topic.topic_name()).or_insert(Kept::ALL);
+            }
+            continue;
+        };
+        let requested = topic.requested();
+        let stays = requested.problems.is_empty() && topic.metadata.deletion_timestamp.is_none();
+        if stays && manages_topic(observer, &topic, cluster) {
+            let kept = kept(
+                &requested.topic,
+                Owner::Managed(&requested.config),
+                scope,
+                Kept::ALL,
+            );
+            named.insert(requested.topic, kept);
+        } else {
+            // Of two objects about one topic, the other may manage it.
+            named.entry(requested.topic).or_insert(Kept::ALL);
+        }
+    }
+    named
+}

@@ -1,0 +1,217 @@
+//! The live objects of a cluster, as they are held against what is wanted.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::Resource;
+use rivven_fsm::cluster::{Object, Presence};
+use serde_json::Value;
+
+use super::credentials;
+use crate::broker::{Login, Token};
+use crate::cluster::observe::live::{cached_cluster_object, live_cluster_object};
+use crate::k8s::key::ClusterKey;
+use crate::k8s::ownership::ownership;
+use crate::k8s::read_cache::memory_of;
+use crate::names;
+use crate::observer::Observer;
+
+/// How many bytes of token and login are kept for when their Secret is deleted. The operator writes
+/// far fewer.
+const LARGEST_KEYS: usize = 4096;
+
+/// What the operator's own Secret of a cluster holds.
+#[derive(Clone)]
+pub(crate) struct Keys {
+    /// The token of the brokers' admin API.
+    pub(crate) token: Token,
+    /// Who the operator was to the brokers when they all had the same users.
+    pub(crate) login: Option<Login>,
+    /// The Secret as it was read. Shared, as there may be thousands of topics that look at the
+    /// token.
+    pub(crate) live: Arc<Value>,
+}
+
+impl Keys {
+    fn bytes(&self) -> usize {
+        self.token.text().len() + self.login.as_ref().map_or(0, Login::bytes)
+    }
+}
+
+/// The operator's own Secret of a cluster: how it stands to what is wanted, and what it holds.
+#[derive(Clone)]
+pub(crate) struct OwnSecret {
+    pub(crate) presence: Presence,
+    /// Of a Secret that is missing, what it held when it was last read: brokers run with that
+    /// token.
+    pub(crate) keys: Option<Keys>,
+}
+
+impl OwnSecret {
+    const fn without_keys(presence: Presence) -> Self {
+        Self {
+            presence,
+            keys: None,
+        }
+    }
+}
+
+/// The operator's own Secret of a cluster.
+pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
+    if observer.trusts {
+        return assumed_auth_secret(observer, cluster);
+    }
+    let key = cluster.cache_key(names::auth_secret(cluster.name));
+    if let Some(keys) = observer.read_cache.get::<Keys>(&key) {
+        return OwnSecret {
+            presence: Presence::Current,
+            keys: Some(keys),
+        };
+    }
+    let secret = match live_cluster_object(observer, cluster, Object::AuthSecret).await {
+        Ok(Some(secret)) => secret,
+        Ok(None) => {
+            let keys = observer.last_keys.lock().get(cluster.uid).cloned();
+            let presence = Presence::Missing;
+            return OwnSecret { presence, keys };
+        }
+        Err(error) => return OwnSecret::without_keys(Presence::Unknown { why: error.cause() }),
+    };
+    match (ownership(&secret, cluster.uid), keys(secret)) {
+        (Presence::Current, None) => {
+            let why = format!(
+                "it has no usable key {}; delete it to have it made anew",
+                names::TOKEN_KEY
+            );
+            OwnSecret::without_keys(Presence::Unknown { why })
+        }
+        (Presence::Current, Some(keys)) => {
+            remember_keys(observer, cluster, &keys);
+            observer
+                .read_cache
+                .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
+            OwnSecret {
+                presence: Presence::Current,
+                keys: Some(keys),
+            }
+        }
+        (other, _) => OwnSecret::without_keys(other),
+    }
+}
+
+/// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
+/// and no broker is asked with its token.
+fn assumed_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
+    let map = cached_cluster_object(observer, cluster, Object::ConfigMap)
+        .ok()
+        .flatten();
+    if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
+        return OwnSecret::without_keys(Presence::Missing);
+    }
+    let keys = Token::new("unread").map(|token| Keys {
+        token,
+        login: None,
+        live: Arc::default(),
+    });
+    OwnSecret {
+        presence: Presence::Current,
+        keys,
+    }
+}
+
+/// Keeps what the Secret of a cluster holds, for when somebody deletes it. That of clusters
+/// which are gone is forgotten.
+fn remember_keys(observer: &Observer, cluster: ClusterKey<'_>, keys: &Keys) {
+    let clusters = observer.caches.clusters.select_all(|_| true);
+    let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
+    let uids: HashSet<&str> = uids.collect();
+    let mut last = observer.last_keys.lock();
+    last.retain(|uid, _| uids.contains(uid.as_str()));
+    if keys.bytes() <= LARGEST_KEYS {
+        let live = Arc::default();
+        last.insert(
+            cluster.uid.to_owned(),
+            Keys {
+                live,
+                ..keys.clone()
+            },
+        );
+    }
+}
+
+/// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
+/// namespace share are read again.
+pub(crate) fn forget_secrets(observer: &Observer, namespace: &str, uid: &str) {
+    forget_owner(observer, uid);
+    observer.last_keys.lock().remove(uid);
+    observer.read_cache.remove_shared(namespace);
+}
+
+/// Forgets what was read for this object alone.
+pub(crate) fn forget_owner(observer: &Observer, uid: &str) {
+    observer.read_cache.remove_owned(uid);
+}
+
+fn keys(live: Value) -> Option<Keys> {
+    let secret: Secret = serde_json::from_value(live.clone()).ok()?;
+    let text = |key| credentials::text(&secret, key);
+    let login = text(names::USERNAME_KEY)
+        .zip(text(names::PASSWORD_KEY))
+        .map(|(name, word)| Login::new(name, word));
+    Some(Keys {
+        token: Token::new(&text(names::TOKEN_KEY)?)?,
+        login,
+        live: Arc::new(live),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+    use crate::broker::{Access, Brokers};
+    use crate::k8s::caches::Caches;
+
+    #[tokio::test]
+    async fn nothing_secret_of_a_cluster_outlives_it() {
+        let service = tower::service_fn(|_: http::Request<Body>| async {
+            let data = |text: &str| k8s_openapi::ByteString(text.as_bytes().to_vec());
+            let data = json!({
+                "users.yaml": data("users"), "username": data("operator"), "password": data("hunter2"),
+                "token": data("0123"),
+            });
+            let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": "x", "uid": "u", "controller": true });
+            let secret =
+                json!({ "metadata": { "name": "s", "ownerReferences": [owner] }, "data": data });
+            let answer = http::Response::new(Body::from(secret.to_string().into_bytes()));
+            Ok::<_, std::convert::Infallible>(answer)
+        });
+        let observer = Observer::new(
+            kube::Client::new(service, "ns"),
+            Caches::default(),
+            Brokers::new(Access::Direct),
+            "cluster.local".to_owned(),
+        );
+        let cluster = ClusterKey {
+            namespace: "ns",
+            name: "x",
+            uid: "u",
+        };
+        assert!(
+            credentials::read_users(&observer, "ns", "logins")
+                .await
+                .is_ok()
+        );
+        assert!(read_auth_secret(&observer, cluster).await.keys.is_some());
+        let held = || observer.read_cache.len();
+        assert_eq!(held(), 2);
+        forget_secrets(&observer, "ns", "u");
+        assert_eq!(held(), 0);
+        assert!(observer.last_keys.lock().is_empty());
+    }
+}

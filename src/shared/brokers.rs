@@ -1,0 +1,92 @@
+//! Finds the brokers of a cluster, and the one that takes admin requests.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::auth_secret::Keys;
+use super::credentials::{Credentials, running_credentials};
+use crate::broker::{BrokerAddress, Freshness, Inquiry};
+use crate::k8s::key::ClusterKey;
+use crate::k8s::pod;
+use crate::names;
+use crate::observer::Observer;
+
+pub(crate) fn broker_pod(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+) -> Option<Arc<Pod>> {
+    observer
+        .caches
+        .pods
+        .get(cluster.namespace, &names::pod(cluster.name, ordinal))
+}
+
+/// Where a broker is reached: by names alone, never by what a status says.
+pub(crate) fn broker_address(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    ordinal: u32,
+    credentials: &Credentials,
+) -> BrokerAddress {
+    BrokerAddress {
+        namespace: cluster.namespace.to_owned(),
+        pod: names::pod(cluster.name, ordinal),
+        host: names::host(cluster.name, cluster.namespace, ordinal, &observer.domain),
+        client_port: names::CLIENT_PORT,
+        api_port: names::API_PORT,
+        tls: credentials.tls.clone(),
+        logins: credentials.logins.clone(),
+    }
+}
+
+/// The controller's leader, or else the first broker that runs.
+pub(crate) async fn admin_broker(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    brokers: u32,
+    keys: Option<&Keys>,
+) -> Option<(BrokerAddress, String)> {
+    let credentials =
+        running_credentials(observer, cluster, keys.and_then(|keys| keys.login.as_ref())).await;
+    let running = |ordinal| {
+        let pod = broker_pod(observer, cluster, ordinal)?;
+        Some((
+            broker_address(observer, cluster, ordinal, &credentials),
+            pod::incarnation(&pod)?.to_owned(),
+        ))
+    };
+    let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MOST_ORDINALS))
+        .filter_map(running)
+        .collect();
+    let member =
+        |url: &str| names::ordinal_at(cluster.name, cluster.namespace, url, &observer.domain);
+    let token = keys.map(|keys| &keys.token);
+    // Another broker may lead since they were asked. That shows when the one before refuses a
+    // request: then no answer tells of a leader any more, and all brokers are asked anew.
+    for freshness in [Freshness::Settled, Freshness::Recent] {
+        let inquiry = Inquiry {
+            freshness,
+            token,
+            member: &member,
+            starts: false,
+        };
+        // Without the token, members of a cluster would seem to belong to none, also to whoever
+        // asks next.
+        for (address, incarnation) in running
+            .iter()
+            .filter(|_| running.len() > 1 && token.is_some())
+        {
+            // The future is large, and seldom does more than look up an earlier answer.
+            let answer = Box::pin(observer.brokers.ask(address, incarnation, &inquiry)).await;
+            if matches!(
+                answer,
+                rivven_fsm::cluster::Answer::Reported { leader: true, .. }
+            ) {
+                return Some((address.clone(), incarnation.clone()));
+            }
+        }
+    }
+    running.into_iter().next()
+}

@@ -1,0 +1,139 @@
+//! What the canary topic of a cluster shows, and what that means for objects that refer to it.
+
+use kube::ResourceExt;
+use rivven_fsm::Reason;
+use rivven_fsm::cluster::canary::{self, State, Topic};
+use rivven_fsm::topic::Cluster;
+use serde::{Deserialize, Serialize};
+
+use super::brokers::{broker_address, broker_pod};
+use super::cluster_ref::resolve_cluster;
+use super::credentials::running_credentials;
+use crate::api::RivvenCluster;
+use crate::api::backup::LocalClusterRef;
+use crate::broker::CanaryTopic;
+use crate::k8s::key::ClusterKey;
+use crate::k8s::pod;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+use crate::observer::Observer;
+use crate::reconcile::context::Context;
+
+/// The annotation [`names::CANARY`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Annotation {
+    /// The uid of the cluster. An annotation that was copied with a manifest does not count.
+    pub(crate) cluster: Option<String>,
+    #[serde(flatten)]
+    pub(crate) state: State,
+}
+
+pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
+    let text = cluster.annotations().get(names::CANARY);
+    let annotation = text.and_then(|text| serde_json::from_str::<Annotation>(text).ok());
+    let own = annotation.filter(|annotation| annotation.cluster == cluster.metadata.uid);
+    own.map(|annotation| annotation.state).unwrap_or_default()
+}
+
+/// Whether the cluster has a loss that nobody has confirmed.
+pub(crate) fn are_records_gone(cluster: &RivvenCluster) -> bool {
+    recorded(cluster).lost_at.is_some()
+        || has_reason(cluster, &[Reason::RecordsGone, Reason::MembershipLost])
+}
+
+pub(crate) fn has_reason(cluster: &RivvenCluster, reasons: &[Reason]) -> bool {
+    let reported = cluster
+        .status
+        .as_ref()
+        .and_then(|status| status.reason.as_deref());
+    reasons
+        .iter()
+        .any(|reason| reported == Some(reason.as_str()))
+}
+
+/// The canary topic on the running broker. `None` also where clients log in, because the operator's
+/// user need not have the right to publish.
+pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Option<CanaryTopic> {
+    let key = ClusterKey::of(cluster);
+    let credentials = running_credentials(observer, key, None).await;
+    let pod = broker_pod(observer, key, 0).filter(|_| credentials.logins.is_empty())?;
+    Some(CanaryTopic {
+        brokers: observer.brokers.clone(),
+        address: broker_address(observer, key, 0, &credentials),
+        container_id: pod::incarnation(&pod)?.to_owned(),
+        name: canary::topic(key.uid),
+    })
+}
+
+/// Why topics may not be changed on the running broker. Closes the race with the cluster's status,
+/// which may still be Ready after the broker has started on an empty volume.
+pub(crate) async fn obstacle(observer: &Observer, namespace: &str, name: &str) -> Option<String> {
+    let cluster = observer.caches.clusters.get(namespace, name)?;
+    let cluster = cluster
+        .0
+        .as_ref()
+        .ok()
+        .filter(|cluster| recorded(cluster).created)?;
+    match topic(observer, cluster).await?.find().await.0 {
+        Topic::Found | Topic::Deleted => None,
+        Topic::Missing => Some("its records are gone: see the RivvenCluster".to_owned()),
+        Topic::Unknown { why } => Some(why),
+    }
+}
+
+/// The cluster of a backup or restore. It counts as Ready with one of these `reasons`, because that
+/// is when they are needed.
+pub(crate) fn referred_despite(
+    observer: &Observer,
+    namespace: &str,
+    reference: &LocalClusterRef,
+    reasons: &[Reason],
+) -> Cluster {
+    let found = observer.caches.clusters.get(namespace, &reference.name);
+    let is_needed = found.is_some_and(|found| {
+        found
+            .0
+            .as_ref()
+            .is_ok_and(|cluster| has_reason(cluster, reasons))
+    });
+    match resolve_cluster(observer, namespace, &reference.into()) {
+        Cluster::NotReady { uid, .. } if is_needed => Cluster::Ready {
+            uid,
+            replicates: false,
+            brokers: 1,
+        },
+        cluster => cluster,
+    }
+}
+
+/// Fails unless the broker accepts writes, or has no canary.
+pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), StepError> {
+    let recorded = recorded(cluster);
+    if !recorded.created {
+        return Ok(());
+    }
+    let Some(topic) = topic(&ctx.observer, cluster).await else {
+        return Ok(());
+    };
+    if let Some(refusal) = recorded
+        .refusal
+        .filter(|refusal| refusal.container == topic.container_id)
+    {
+        return Err(StepError::Moved(refusal.message));
+    }
+    let before = topic.find().await;
+    let written = write_canary(&ctx.executor, &topic).await;
+    if topic.find().await != before {
+        ctx.canaries.wake(&cluster.metadata);
+    }
+    written
+}
+
+pub(crate) async fn write_canary(
+    executor: &Executor,
+    topic: &CanaryTopic,
+) -> Result<(), StepError> {
+    executor.may_write()?;
+    Ok(topic.write().await?)
+}

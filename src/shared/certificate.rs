@@ -1,0 +1,148 @@
+//! The certificates that Secrets hold for the brokers, compared with what the running brokers trust
+//! and show.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Secret;
+use rivven_fsm::cluster::Prerequisite;
+
+use crate::api::TlsSpec;
+use crate::broker::{Certificate, Tls};
+use crate::k8s::key::ClusterKey;
+use crate::k8s::read::read_named;
+use crate::k8s::read_cache::Key;
+use crate::observer::Observer;
+
+/// How long a certificate that was read counts. Then its Secrets are read again, as it may have
+/// been renewed.
+pub(crate) const COUNTS: Duration = Duration::from_secs(50);
+
+/// The memory of a private key and its TLS configuration, in bytes.
+const KEY_BYTES: usize = 8192;
+
+/// Why there is no certificate.
+pub(crate) enum Lack {
+    /// A Secret is not there.
+    Missing(String),
+    /// A Secret could not be looked up.
+    Unknown(String),
+    /// The Secrets hold no certificate.
+    Invalid(String),
+}
+
+impl Lack {
+    /// The same as a prerequisite of the spec.
+    pub(crate) fn prerequisite(&self) -> Prerequisite {
+        match self {
+            Self::Missing(what) => Prerequisite {
+                what: what.clone(),
+                present: Some(false),
+            },
+            Self::Unknown(what) | Self::Invalid(what) => Prerequisite {
+                what: what.clone(),
+                present: None,
+            },
+        }
+    }
+
+    pub(crate) fn words(&self) -> String {
+        match self {
+            Self::Missing(what) => format!("{what} does not exist"),
+            Self::Unknown(what) => format!("{what} could not be looked up"),
+            Self::Invalid(why) => why.clone(),
+        }
+    }
+}
+
+/// The certificate that these settings name. `None`: brokers serve none.
+pub(crate) async fn cached_certificate(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    tls: &TlsSpec,
+) -> Option<Result<Arc<Certificate>, Lack>> {
+    let secret = tls.secret(cluster.name)?;
+    let what = format!(
+        "certificate in {secret} and {:?}",
+        tls.client_ca_secret_name
+    );
+    let key = Key::shared(cluster.namespace, what);
+    if let Some(certificate) = observer.read_cache.newer_than(&key, COUNTS) {
+        return Some(Ok(certificate));
+    }
+    let read = read_certificate(
+        observer,
+        cluster.namespace,
+        &secret,
+        tls.client_ca_secret_name.as_deref(),
+    )
+    .await;
+    if let Ok(certificate) = &read {
+        // As PEM, parsed, and in the TLS configuration.
+        let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
+        observer
+            .read_cache
+            .insert(key, Arc::clone(certificate), bytes);
+    }
+    Some(read)
+}
+
+async fn read_certificate(
+    observer: &Observer,
+    namespace: &str,
+    secret: &str,
+    clients: Option<&str>,
+) -> Result<Arc<Certificate>, Lack> {
+    let own = read_secret(observer, namespace, secret).await?;
+    let clients = match clients {
+        Some(name) => Some(read_secret(observer, namespace, name).await?),
+        None => None,
+    };
+    let value =
+        |secret: &Secret, key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.clone());
+    let needed = |key: &str| {
+        value(&own, key).ok_or_else(|| Lack::Invalid(format!("Secret {secret} has no {key}")))
+    };
+    let clients = match &clients {
+        Some(clients) => Some(value(clients, "ca.crt").ok_or_else(|| {
+            Lack::Invalid("the Secret tls.clientCaSecretName has no ca.crt".to_owned())
+        })?),
+        None => None,
+    };
+    let authority = value(&own, "ca.crt");
+    Certificate::read(
+        &needed("tls.crt")?,
+        &needed("tls.key")?,
+        authority.as_deref(),
+        clients.as_deref(),
+    )
+    .map(Arc::new)
+    .map_err(|why| Lack::Invalid(format!("Secret {secret}: {why}")))
+}
+
+pub(crate) async fn read_secret(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Result<Secret, Lack> {
+    if observer.trusts {
+        return Err(Lack::Unknown(format!("Secret {name}")));
+    }
+    match read_named::<Secret>(observer, namespace, name).await {
+        Ok(Some(secret)) => Ok(secret),
+        Ok(None) => Err(Lack::Missing(format!("Secret {name}"))),
+        Err(_) => Err(Lack::Unknown(format!("Secret {name}"))),
+    }
+}
+
+/// How brokers with these settings are connected to. `None`: in plain text.
+pub(crate) async fn client_tls(
+    observer: &Observer,
+    cluster: ClusterKey<'_>,
+    tls: &TlsSpec,
+) -> Option<Tls> {
+    Some(match cached_certificate(observer, cluster, tls).await? {
+        Ok(certificate) => certificate.tls.clone(),
+        Err(lack) => Tls::unavailable(lack.words()),
+    })
+}

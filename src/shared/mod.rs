@@ -1,0 +1,15 @@
+//! Code that several kinds need, above all to use the cluster that they refer to. No kind imports
+//! another.
+
+pub(crate) mod accepted_spec;
+pub(crate) mod acls;
+pub(crate) mod archive;
+pub(crate) mod archive_job;
+pub(crate) mod auth_secret;
+pub(crate) mod brokers;
+pub(crate) mod canary;
+pub(crate) mod certificate;
+pub(crate) mod cluster_ref;
+pub(crate) mod credentials;
+pub(crate) mod last_backup;
+pub(crate) mod topic_owner;

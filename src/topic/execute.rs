@@ -1,0 +1,221 @@
+//! The steps of a topic.
+
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use rivven_fsm::topic::{Heir, Step};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::observe::TopicView;
+use crate::api::RivvenTopic;
+use crate::broker::{self, BrokerAddress, Brokers};
+use crate::k8s::remembered;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Runs one step of a topic. The answer is what was done, for a person.
+pub(crate) async fn topic_step(
+    executor: &Executor,
+    topic: &mut RivvenTopic,
+    view: &TopicView,
+    brokers: &Brokers,
+    step: &Step,
+) -> Result<String, StepError> {
+    match step {
+        Step::Claim { .. } => executor.may_write()?,
+        _ => executor.may_act().await?,
+    }
+    let name = &view.observation.requested.topic;
+    match step {
+        Step::RemoveFinalizer { reason } => {
+            return executor
+                .set_finalizer(topic, false)
+                .await
+                .map(|()| format!("finalizer removed: {}", reason.meaning().trim()));
+        }
+        Step::Claim { cluster_uid } => {
+            claim_topic(executor, topic, cluster_uid).await?;
+            return Ok(format!("topic {name} marked as this object's"));
+        }
+        Step::HandOver { to } => {
+            hand_over(executor, topic, to).await?;
+            return Ok(format!(
+                "topic {name} marked as that of RivvenTopic {}",
+                to.name
+            ));
+        }
+        Step::Create { .. }
+        | Step::Empty { .. }
+        | Step::Grow { .. }
+        | Step::Configure { .. }
+        | Step::DeleteTopic => {}
+    }
+    let Some((address, incarnation)) = &view.broker else {
+        return Err(StepError::Internal(
+            "a step for a broker was decided without a broker".to_owned(),
+        ));
+    };
+    match step {
+        Step::Create {
+            partitions,
+            assignments,
+            anew,
+        } => {
+            let began = Instant::now();
+            let created = if assignments.is_empty() {
+                brokers
+                    .create_topic(address, incarnation, name, *partitions)
+                    .await
+            } else {
+                create_replicated(brokers, view, address, assignments).await
+            };
+            let Err(error) = created else {
+                // Noted only after our own creation: what somebody else made meanwhile has
+                // records of theirs.
+                if let Some(token) = view
+                    .token
+                    .as_ref()
+                    .filter(|_| *anew && assignments.is_empty())
+                    && let topic_of = (name.as_str(), *partitions)
+                    && let Some(at) = brokers
+                        .made_at(address, incarnation, topic_of, token, began)
+                        .await
+                {
+                    executor
+                        .annotate(topic, names::TOPIC_MADE_AT, &at.to_string())
+                        .await?;
+                }
+                return Ok(format!("topic {name} created with {partitions} partitions"));
+            };
+            if error.took_no_effect() {
+                // Whoever made a topic of the name before our call, or makes one from now on:
+                // it is not ours, and the mark would say that it is.
+                release_claim(executor, topic).await?;
+            }
+            // Somebody made it between our look and our call.
+            Err(if error.is_already_exists() {
+                StepError::Moved(error.to_string())
+            } else {
+                error.into()
+            })
+        }
+        Step::Empty { offsets } => {
+            brokers
+                .delete_records(address, incarnation, name, offsets)
+                .await?;
+            Ok(format!("records of a deleted topic {name} deleted"))
+        }
+        Step::Grow { partitions } => {
+            brokers
+                .grow_topic(address, incarnation, name, *partitions)
+                .await?;
+            Ok(format!("topic {name} grown to {partitions} partitions"))
+        }
+        Step::Configure { entries } => {
+            brokers
+                .alter_topic(address, incarnation, name, entries)
+                .await?;
+            let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
+            Ok(format!(
+                "configuration of topic {name} altered: {}",
+                keys.join(", ")
+            ))
+        }
+        _ => match brokers.delete_topic(address, incarnation, name).await {
+            Ok(()) => Ok(format!("topic {name} deleted")),
+            Err(error) if error.is_not_found() => Ok(format!("topic {name} was gone already")),
+            Err(error) => Err(error.into()),
+        },
+    }
+}
+
+/// Mark and finalizer in one write.
+async fn claim_topic(
+    executor: &Executor,
+    topic: &mut RivvenTopic,
+    cluster_uid: &str,
+) -> Result<(), StepError> {
+    let mut finalizers = topic.finalizers().to_vec();
+    if !finalizers.iter().any(|name| name == names::FINALIZER) {
+        finalizers.push(names::FINALIZER.to_owned());
+    }
+    let mut annotations = json!(remembered::of(topic.annotations()));
+    annotations[names::TOPIC_MARK] = json!(cluster_uid);
+    if topic
+        .annotations()
+        .get(names::TOPIC_MARK)
+        .is_none_or(|mark| mark != cluster_uid)
+    {
+        annotations[names::TOPIC_MADE_AT] = Value::Null;
+    }
+    // A merge patch replaces the whole list: with the resourceVersion it cannot undo what
+    // somebody else just wrote.
+    let version = topic.resource_version();
+    executor.write_metadata(
+        topic,
+        json!({ "resourceVersion": version, "finalizers": finalizers, "annotations": annotations }),
+    )
+    .await
+}
+
+/// Gives another object the marks of this one.
+async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Result<(), StepError> {
+    let mark = |key: &str| topic.annotations().get(key);
+    let annotations = json!({
+        names::TOPIC_MARK: mark(names::TOPIC_MARK),
+        names::TOPIC_MADE_AT: mark(names::TOPIC_MADE_AT),
+    });
+    let api = Api::<RivvenTopic>::namespaced(
+        executor.client.clone(),
+        &topic.namespace().unwrap_or_default(),
+    );
+    let patch = Patch::Merge(json!({ "metadata": { "uid": to.uid, "annotations": annotations } }));
+    match api
+        .patch_metadata(&to.name, &PatchParams::default(), &patch)
+        .await
+    {
+        // It went as well, and the next look sees that.
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            Err(StepError::Moved(status.message))
+        }
+        done => Ok(done.map(drop)?),
+    }
+}
+
+/// Takes the mark back.
+async fn release_claim(executor: &Executor, topic: &mut RivvenTopic) -> Result<(), StepError> {
+    let uid = topic.uid();
+    executor
+        .write_metadata(
+            topic,
+            json!({ "uid": uid, "annotations": { names::TOPIC_MARK: Value::Null } }),
+        )
+        .await
+}
+
+async fn create_replicated(
+    brokers: &Brokers,
+    view: &TopicView,
+    address: &BrokerAddress,
+    assignments: &[Vec<u32>],
+) -> Result<(), broker::Error> {
+    let Some(token) = &view.token else {
+        return Err(broker::Error::Unreachable(
+            "the token of the brokers' admin API is not known".to_owned(),
+        ));
+    };
+    let requested = &view.observation.requested;
+    let nodes: Vec<Vec<String>> = assignments
+        .iter()
+        .map(|replicas| {
+            replicas
+                .iter()
+                .map(|ordinal| names::pod(&view.cluster, *ordinal))
+                .collect()
+        })
+        .collect();
+    brokers
+        .create_replicated_topic(address, token, &requested.topic, &requested.config, &nodes)
+        .await
+}

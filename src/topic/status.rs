@@ -1,0 +1,63 @@
+//! Builds the status of a topic.
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::Decision;
+use rivven_fsm::topic::{self, Cluster, Reported};
+
+use crate::api::{BlockedBy, RivvenTopic, RivvenTopicStatus};
+use crate::k8s::remembered;
+use crate::k8s::write::status::{conditions, kubernetes_time};
+
+/// The status of a topic.
+pub fn topic(
+    object: &RivvenTopic,
+    seen: &topic::Observation,
+    decision: &Decision<topic::Step>,
+    now: DateTime<Utc>,
+) -> RivvenTopicStatus {
+    let before = object.status.as_ref();
+    let mut status = RivvenTopicStatus {
+        phase: Some(decision.phase.into()),
+        reason: Some(decision.reason.as_str().to_owned()),
+        message: Some(decision.message.clone()),
+        observed_generation: object.metadata.generation,
+        topic_name: Some(seen.requested.topic.clone()),
+        conditions: conditions(
+            decision,
+            before.map_or(&[], |s| s.conditions.as_slice()),
+            object.metadata.generation,
+            &kubernetes_time(now),
+        ),
+        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        topic_labels: object.spec.topic_labels.clone(),
+        remembered: remembered::of(object.annotations()),
+        ..RivvenTopicStatus::default()
+    };
+    match &seen.reported {
+        Reported::Present {
+            partitions,
+            replication,
+            config,
+        } => {
+            status.partitions = Some(*partitions);
+            status.replication_factor = *replication;
+            status.config.clone_from(config);
+            if let Cluster::Ready { uid, .. } = &seen.cluster {
+                status.cluster_uid = Some(uid.clone());
+            }
+        }
+        // Not asked, or no answer: what was read last stays, and the condition says that it may be
+        // old.
+        Reported::NotAsked | Reported::Unknown { .. } | Reported::LeftOver { .. } => {
+            if let Some(before) = before {
+                status.partitions = before.partitions;
+                status.replication_factor = before.replication_factor;
+                status.config.clone_from(&before.config);
+                status.cluster_uid.clone_from(&before.cluster_uid);
+            }
+        }
+        Reported::Absent => {}
+    }
+    status
+}

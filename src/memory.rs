@@ -1,164 +1,182 @@
-//! What the API server or a broker refused, held back or altered, and what it made of writes. No object
-//! tells of it, and the next request learns it again, so it need not outlive the process.
+//! Everything that this process remembers about an object between reconciles.
+//!
+//! Decisions depend on the observed state and on this file only. None of it has to survive a
+//! restart: the next request, or the next failure, provides it again. Caches of what was read are
+//! elsewhere, because they are not kept by object: `k8s::caches`, `k8s::read_cache` and `broker`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::ExponentialBackoff;
+use k8s_openapi::api::events::v1::Event;
 use parking_lot::Mutex;
 use rivven_fsm::cluster::RejectedRequest;
 use rivven_fsm::connect::NewTopic;
+use rivven_fsm::retention::Schedule;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::k8s::caches::Caches;
-use crate::k8s::compare;
-use crate::k8s::written::{Unseen, state, whose};
+use crate::broker::{Login, Token};
 
-/// How soon the same is asked for again: a quota is raised, or a class mended, without any watch
-/// telling.
+/// A rejection or a wait that is not observed again expires after this time. Longer than any
+/// back-off.
+pub(crate) const EXPIRY: Duration = Duration::from_mins(10);
+/// A rejected request is retried after this time, because no watch reports a raised quota.
 const RETRY: Duration = Duration::from_mins(2);
 
-/// How long an eviction is held back before that is told: in every rollout the kubelet notices a
-/// broker that is back a moment later than the operator, and the budget with it.
-const HELD_AFTER: Duration = Duration::from_secs(10);
-
-/// How long a refusal counts without another try. Longer than any back-off.
-const HELD_UNTIL: Duration = Duration::from_mins(10);
-
-/// A claim's uid and a size in bytes: another size is another question.
-type Question = (String, u64);
-
-/// The eviction of a pod that is held back.
-struct Held {
-    since: Instant,
-    tried: Instant,
-    message: String,
-}
-
+/// The remembered state of one object. Rarely used fields are boxed, because there may be thousands
+/// of topics.
 #[derive(Default)]
-struct All {
-    growth: HashMap<Question, (Instant, String)>,
-    evictions: HashMap<String, Held>,
-    /// By the cluster's uid.
-    topics: HashMap<(String, NewTopic), (Instant, String)>,
-    /// Objects of which the API server made something else than was written, by the uid of their
-    /// owner, kind and name.
-    altered: HashMap<[String; 3], Value>,
-    unseen: Unseen,
+pub(crate) struct State {
+    // Any custom resource.
+    /// The `resourceVersion` of our last write, until the cache has it.
+    pub written_version: Option<u64>,
+    /// Our writes to owned objects, until the caches have them.
+    pub pending_writes: Vec<PendingWrite>,
+    /// The owned objects that an admission policy mutated when we wrote them, by kind and name.
+    pub mutated: BTreeMap<[String; 2], Value>,
+    pub backoff: Option<Box<ExponentialBackoff>>,
+    pub failed_step: Option<Box<FailedStep>>,
+    /// The time of the retry after a panic, and the delay before it.
+    pub panic_retry: Option<(Instant, Duration)>,
+
+    // A cluster.
+    /// The content of its auth Secret, to recreate the Secret if somebody deletes it.
+    pub auth: Option<Box<(Token, Option<Login>)>>,
+    pub acls: Option<Arc<CollectedAcls>>,
+    /// The topics of connectors that its brokers refused to create.
+    pub rejected_topics: BTreeMap<NewTopic, Rejection>,
+    pub retention_schedule: Option<Box<Schedule>>,
+    pub retention_result: Option<Box<RetentionResult>>,
+
+    // A volume claim, pod, StatefulSet or Job.
+    /// The size in bytes that the API server refused for this claim.
+    pub rejected_size: Option<Box<(u64, Rejection)>>,
+    /// The time since which evictions of this pod are refused, and the last refusal.
+    pub blocked_eviction: Option<Box<(Instant, Rejection)>>,
+    pub waiting: Option<Box<Waiting>>,
 }
 
-/// What was refused, when, and in what words.
+pub(crate) struct PendingWrite {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+    pub version: u64,
+    pub at: Instant,
+}
+
+#[derive(Clone)]
+pub(crate) struct FailedStep {
+    /// A fingerprint of the decision. The failure does not apply to any other.
+    pub decision: String,
+    pub index: usize,
+    pub error: String,
+    pub retry_at: Instant,
+}
+
+/// The ACL entries of all topics of a cluster, by namespace.
+pub(crate) struct CollectedAcls {
+    pub rules: BTreeMap<String, BTreeSet<String>>,
+    pub generation: Option<i64>,
+    pub at: Instant,
+}
+
+/// The result of the last retention run.
 #[derive(Clone, Default)]
-pub struct Refusals(Arc<Mutex<All>>);
+pub(crate) struct RetentionResult {
+    pub failure: Option<String>,
+    /// The smallest size limit of a partition, in bytes.
+    pub fewest_bytes: Option<u64>,
+}
 
-impl Refusals {
-    /// Notes that a claim, by its uid, may not have this size.
-    pub fn note(&self, uid: &str, bytes: u64, message: String) {
-        let mut all = self.0.lock();
-        all.growth
-            .retain(|(of, size), _| of != uid || *size == bytes);
-        all.growth
-            .insert((uid.to_owned(), bytes), (Instant::now(), message));
+/// The Events of an object, or the error that reading them returned.
+pub(crate) type Events = Result<Arc<[Event]>, String>;
+
+/// An object that waits for its pod, container or volume.
+pub(crate) struct Waiting {
+    pub since: Instant,
+    pub last_seen: Instant,
+    pub events: Option<(Instant, Events)>,
+}
+
+/// A request that the API server or a broker refused.
+pub(crate) struct Rejection {
+    pub message: String,
+    at: Instant,
+}
+
+impl Rejection {
+    pub(crate) fn new(message: String) -> Self {
+        let at = Instant::now();
+        Self { message, at }
     }
 
-    /// Notes that the eviction of a pod, by its uid, is held back.
-    pub fn note_held(&self, uid: &str, message: String) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
-        all.evictions
-            .retain(|_, held| held.tried + HELD_UNTIL > now);
-        let since = all.evictions.get(uid).map_or(now, |held| held.since);
-        all.evictions.insert(
-            uid.to_owned(),
-            Held {
-                since,
-                tried: now,
-                message,
-            },
-        );
+    pub(crate) fn is_expired(&self) -> bool {
+        self.at.elapsed() >= EXPIRY
     }
 
-    /// Notes that the claim may grow, or that the pod was evicted.
-    pub fn forget(&self, uid: &str) {
-        let mut all = self.0.lock();
-        all.growth.retain(|(of, _), _| of != uid);
-        all.evictions.remove(uid);
-    }
-
-    /// Notes that the brokers of a cluster, by its uid, do not make this topic.
-    pub fn note_topic(&self, cluster: &str, topic: &NewTopic, message: String) {
-        let mut all = self.0.lock();
-        all.topics.retain(|_, (at, _)| at.elapsed() < HELD_UNTIL);
-        all.topics.insert(
-            (cluster.to_owned(), topic.clone()),
-            (Instant::now(), message),
-        );
-    }
-
-    /// The topics that the brokers of a cluster, by its uid, do not make.
-    pub(crate) fn topics(&self, cluster: &str) -> BTreeMap<NewTopic, RejectedRequest> {
-        let all = self.0.lock();
-        let of = all
-            .topics
-            .iter()
-            .filter(|((of, _), (at, _))| of == cluster && at.elapsed() < HELD_UNTIL);
-        of.map(|((_, topic), (at, message))| (topic.clone(), refused(*at, message)))
-            .collect()
-    }
-
-    /// Notes what the API server made of an object that was just written: an admission policy may
-    /// alter it, and would do so each time.
-    pub fn note_written(&self, desired: &Value, made: &Value) {
-        let mut all = self.0.lock();
-        all.unseen.note(desired, made);
-        if compare::is_current(desired, made) {
-            all.altered.remove(&whose(desired));
-        } else {
-            all.altered.insert(whose(desired), state(made));
+    pub(crate) fn observed(&self) -> RejectedRequest {
+        RejectedRequest {
+            message: self.message.clone(),
+            retry: self.at.elapsed() >= RETRY,
         }
     }
+}
 
-    /// Whether the caches show all that was written for an owner. Closes the race between a write
-    /// and the watch that brings it back: a decision from the object before would write it once
-    /// more, in vain, and again until the watch has caught up.
-    pub fn are_written_seen(&self, owner: &str, caches: &Caches) -> bool {
-        self.0.lock().unseen.is_none_of(owner, caches)
+/// The time of the last use, and the state.
+type Entry = (Instant, Box<State>);
+
+/// The remembered state of all objects, by uid. Clones share it.
+#[derive(Clone, Default)]
+pub struct Memory(Arc<Mutex<HashMap<String, Entry>>>);
+
+impl Memory {
+    /// Runs `f` on the state of an object, if there is any. `f` holds the lock of all objects.
+    pub(crate) fn get<T>(&self, uid: &str, f: impl FnOnce(&mut State) -> Option<T>) -> Option<T> {
+        let mut entries = self.0.lock();
+        let (used, state) = entries.get_mut(uid)?;
+        *used = Instant::now();
+        f(state)
     }
 
-    /// Forgets what became of the objects of an owner that is gone.
-    pub fn forget_written(&self, owner: &str) {
-        let mut all = self.0.lock();
-        all.altered.retain(|[of, ..], _| of != owner);
-        all.unseen.forget(owner);
+    /// Like [`Self::get`], but creates the state if there is none.
+    pub(crate) fn update<T>(&self, uid: &str, f: impl FnOnce(&mut State) -> T) -> T {
+        let (mut entries, now) = (self.0.lock(), Instant::now());
+        let entry = entries.entry(uid.to_owned());
+        let (used, state) = entry.or_insert_with(|| (now, Box::default()));
+        *used = now;
+        f(state)
     }
 
-    /// Whether a live object is what the API server makes of what is wanted.
-    pub(crate) fn is_altered(&self, desired: &Value, live: &Value) -> bool {
-        compare::was_written(desired, live)
-            && self.0.lock().altered.get(&whose(desired)) == Some(&state(live))
+    pub(crate) fn remove(&self, uid: &str) {
+        self.0.lock().remove(uid);
     }
 
-    /// The answer to a request for this size, if it was refused.
-    pub(crate) fn of(&self, uid: &str, bytes: u64) -> Option<RejectedRequest> {
-        let all = self.0.lock();
-        let (at, message) = all.growth.get(&(uid.to_owned(), bytes))?;
-        Some(refused(*at, message))
-    }
-
-    /// Why the eviction of a pod is held back, if it has been for long.
-    pub(crate) fn held(&self, uid: &str) -> Option<String> {
-        let all = self.0.lock();
-        let held = all
-            .evictions
-            .get(uid)
-            .filter(|held| held.tried.elapsed() < HELD_UNTIL)?;
-        (held.since.elapsed() >= HELD_AFTER).then(|| held.message.clone())
+    /// Removes unused entries, except those of `existing` custom resources. Nothing else removes the
+    /// entries of pods and claims, or one that a reconcile wrote after its object was deleted.
+    pub(crate) fn sweep(&self, existing: &BTreeSet<String>) {
+        self.0.lock().retain(|uid, (used, state)| {
+            state.acls = None;
+            used.elapsed() < EXPIRY || existing.contains(uid)
+        });
     }
 }
 
-fn refused(at: Instant, message: &str) -> RejectedRequest {
-    RejectedRequest {
-        message: message.to_owned(),
-        retry: at.elapsed() >= RETRY,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn sweep_removes_only_unused_entries_of_unknown_objects() {
+        let (memory, uids) = (Memory::default(), ["exists", "used", "deleted"]);
+        let version = |uid| memory.get(uid, |state| state.written_version);
+        for uid in uids {
+            memory.update(uid, |state| state.written_version = Some(1));
+        }
+        tokio::time::advance(EXPIRY).await;
+        version("used");
+        memory.sweep(&["exists".to_owned()].into());
+        assert_eq!(uids.map(version), [Some(1), Some(1), None]);
     }
 }

@@ -1,22 +1,17 @@
 //! Turns watch caches and answers of brokers into the plain observations that decisions are made
 //! from. Reads only.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use kube::Client;
-use parking_lot::Mutex;
 
 use crate::api::Allowed;
 use crate::broker::Brokers;
-use crate::cluster::observe::acls;
 use crate::k8s::caches::Caches;
 use crate::k8s::kubelets::Kubelets;
 use crate::k8s::permits::Permits;
-use crate::k8s::{explain, read_cache};
-use crate::memory::Refusals;
-use crate::retention::observe;
-use crate::shared::auth_secret;
+use crate::k8s::read_cache;
+use crate::memory::Memory;
 
 /// Reads Kubernetes and the brokers. Clones share what they remember.
 #[derive(Clone)]
@@ -30,12 +25,7 @@ pub struct Observer {
     pub(crate) secret_reads: Arc<Permits>,
     pub(crate) large_secrets: Arc<Permits>,
     pub(crate) matching: Arc<Permits>,
-    /// What the operator's own Secret of each cluster held when it was last read, by the uid.
-    pub(crate) last_keys: Arc<Mutex<HashMap<String, auth_secret::Keys>>>,
-    pub(crate) acls: Arc<Mutex<acls::Gathered>>,
-    pub(crate) refusals: Refusals,
-    pub(crate) missed: explain::Missed,
-    pub(crate) retention_outcomes: observe::Outcomes,
+    pub(crate) memory: Memory,
     pub(crate) trusts: bool,
     pub(crate) kubelets: Option<Kubelets>,
     pub(crate) allowed: Arc<Allowed>,
@@ -56,11 +46,7 @@ impl Observer {
             secret_reads: Arc::new(Permits::new(4)),
             large_secrets: Arc::new(Permits::new(2)),
             matching: Arc::new(Permits::new(1)),
-            last_keys: Arc::default(),
-            acls: Arc::default(),
-            refusals: Refusals::default(),
-            missed: explain::Missed::default(),
-            retention_outcomes: observe::Outcomes::default(),
+            memory: Memory::default(),
             trusts: false,
             kubelets: None,
             allowed: Arc::default(),
@@ -120,11 +106,6 @@ impl Observer {
     /// What specs may ask for.
     pub(crate) fn allowed(&self) -> &Allowed {
         &self.allowed
-    }
-
-    /// What the API server and brokers refused.
-    pub const fn refusals(&self) -> &Refusals {
-        &self.refusals
     }
 
     /// The brokers.

@@ -4,6 +4,7 @@ pub(crate) mod canary;
 pub(crate) mod execute;
 pub(crate) mod moves;
 pub mod observe;
+pub(crate) mod rejections;
 pub mod render;
 pub(crate) mod status;
 
@@ -55,7 +56,7 @@ pub(crate) async fn reconcile(
             Warning::NOT_ALLOWED.report(decision, &not_allowed_in_force(&ctx.observer, &cluster));
     }
     let uid = cluster.uid().unwrap_or_default();
-    let fault = ctx.faults.standing(&uid, &decision);
+    let fault = crate::reconcile::retry::pending(&ctx.observer.memory, &uid, &decision);
     if let Some(fault) = &fault {
         let step = &decision.steps[fault.step];
         record(
@@ -130,7 +131,8 @@ async fn run_steps<'a>(
             Err(_) if ran.failed.is_some() => {}
             Err(error) => {
                 if error.is_fault() {
-                    ctx.faults.note(
+                    crate::reconcile::retry::record_failure(
+                        &ctx.observer.memory,
                         &cluster.uid().unwrap_or_default(),
                         decision,
                         index,

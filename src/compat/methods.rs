@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::mem::take;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -14,6 +15,7 @@ use rivven_fsm::retention::{
 };
 use rivven_fsm::{self as fsm, Phase};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
 use crate::backup::execute::backup_step;
@@ -23,20 +25,24 @@ use crate::cluster::execute::cluster_step;
 use crate::cluster::observe::conditions::retention_status;
 use crate::cluster::observe::volumes::poll_interval;
 use crate::cluster::observe::{ClusterView, observe_cluster};
-use crate::connect::execute::connect_step;
+use crate::cluster::rejections;
+use crate::connect::execute::{connect_step, record_rejected_topic};
 use crate::connect::observe::{ConnectView, observe_connect};
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::malformed::{RecordedStatus, recorded_status};
 use crate::k8s::read::{Reading, read_latest};
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
+use crate::k8s::written;
+use crate::memory::Memory;
 use crate::observer::Observer;
 use crate::restore::execute::restore_step;
 use crate::restore::observe::{RestoreView, observe_restore};
 use crate::retention::execute::delete_expired;
 use crate::retention::observe::{
-    RetentionTarget, expired_offsets, forget_retention, partition_logs, record_sizes,
-    remember_retention, retention_target, topics_and_time,
+    RetentionTarget, expired_offsets, partition_logs, record_sizes, remember_retention,
+    retention_target, topics_and_time,
 };
 use crate::shared::auth_secret::forget_secrets;
 use crate::topic::execute::topic_step;
@@ -157,13 +163,23 @@ impl Observer {
     }
 
     pub fn forget_retention(&self, uid: &str) {
-        forget_retention(self, uid);
+        self.memory.get(uid, |state| state.retention_result.take());
+    }
+
+    pub const fn refusals(&self) -> &Memory {
+        &self.memory
     }
 }
 
 #[doc(hidden)]
 #[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
 impl Executor {
+    #[must_use]
+    pub fn noting(mut self, memory: Memory) -> Self {
+        self.memory = memory;
+        self
+    }
+
     pub async fn cluster_step(
         &self,
         cluster: &RivvenCluster,
@@ -220,5 +236,39 @@ impl Executor {
         offsets: &[(u32, u64)],
     ) -> Result<(), StepError> {
         delete_expired(self, brokers, target, topic, offsets).await
+    }
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl Memory {
+    pub fn note(&self, uid: &str, bytes: u64, message: String) {
+        rejections::record_size(self, uid, bytes, message);
+    }
+
+    pub fn note_held(&self, uid: &str, message: String) {
+        rejections::record_eviction(self, uid, message);
+    }
+
+    pub fn forget(&self, uid: &str) {
+        rejections::clear(self, uid);
+    }
+
+    pub fn note_topic(&self, cluster: &str, topic: &fsm::connect::NewTopic, message: String) {
+        record_rejected_topic(self, cluster, topic, message);
+    }
+
+    pub fn note_written(&self, desired: &Value, made: &Value) {
+        written::record(self, desired, made);
+    }
+
+    pub fn are_written_seen(&self, owner: &str, caches: &Caches) -> bool {
+        written::are_cached(self, caches, owner)
+    }
+
+    pub fn forget_written(&self, owner: &str) {
+        self.get(owner, |state| {
+            Some((take(&mut state.mutated), take(&mut state.pending_writes)))
+        });
     }
 }

@@ -31,7 +31,7 @@ pub mod observe {
     pub use crate::k8s::kubelets::Kubelets;
     pub use crate::k8s::malformed::RecordedStatus;
     pub use crate::k8s::read::Reading;
-    pub use crate::memory::Refusals;
+    pub use crate::memory::Memory as Refusals;
     pub use crate::observer::Observer;
     pub use crate::restore::observe::RestoreView;
     pub use crate::shared::cluster_ref::serves;

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use super::observe::ConnectView;
 use crate::api::RivvenConnect;
 use crate::broker::Brokers;
-use crate::cluster::execute::Outcome;
 use crate::k8s::write::apply::{self, random_hex};
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
+use crate::memory::{Memory, Rejection};
 use crate::names;
 
 /// Runs one step of a connect. The answer is what was done, for a person.
@@ -42,7 +42,14 @@ pub(crate) async fn connect_step(
             .map(|()| "finalizer removed".to_owned()),
         Step::CreateTopic { topic, assignments } => {
             let outcome = create_topic(view, brokers, topic, assignments).await;
-            remember_rejected_topic(executor, &view.observation.cluster, topic, outcome)
+            match (&view.observation.cluster, outcome) {
+                // A rejected topic blocks only the connectors that need it.
+                (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
+                    record_rejected_topic(&executor.memory, uid, topic, error.to_string());
+                    Err(StepError::Noted(error.to_string()))
+                }
+                (_, outcome) => outcome,
+            }
         }
         Step::Apply(object) => apply_connect(executor, view, *object).await,
         Step::DeleteWorker { index, uid } => {
@@ -147,18 +154,10 @@ async fn create_topic(
     }
 }
 
-/// Remembers that brokers do not make a topic. That holds up only the connectors that need it.
-pub(super) fn remember_rejected_topic(
-    executor: &Executor,
-    cluster: &Cluster,
-    topic: &NewTopic,
-    outcome: Outcome,
-) -> Outcome {
-    match (cluster, outcome) {
-        (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
-            executor.refusals.note_topic(uid, topic, error.to_string());
-            Err(StepError::Noted(error.to_string()))
-        }
-        (_, outcome) => outcome,
-    }
+pub(crate) fn record_rejected_topic(memory: &Memory, cluster: &str, topic: &NewTopic, why: String) {
+    memory.update(cluster, |state| {
+        let rejected = &mut state.rejected_topics;
+        rejected.retain(|_, rejection| !rejection.is_expired());
+        rejected.insert(topic.clone(), Rejection::new(why));
+    });
 }

@@ -38,9 +38,7 @@ pub(crate) async fn reconcile(
     let uid = connect.uid().unwrap_or_default();
     let mut view = observe_connect(&ctx.observer, &connect, Reading::Cached).await?;
     let mut decision = decide(&view.observation, ctx.now());
-    let waits = ctx
-        .faults
-        .standing(&uid, &decision)
+    let waits = crate::reconcile::retry::pending(&ctx.observer.memory, &uid, &decision)
         .is_some_and(|fault| !fault.wait.is_zero());
     // In a deletion all workers go, and each by its uid.
     if !waits
@@ -59,7 +57,7 @@ pub(crate) async fn reconcile(
         decision = decide(&view.observation, ctx.now());
     }
 
-    let fault = ctx.faults.standing(&uid, &decision);
+    let fault = crate::reconcile::retry::pending(&ctx.observer.memory, &uid, &decision);
     if let Some(fault) = &fault {
         let failed = step_failed(&decision, &decision.steps[fault.step], &fault.error);
         record(&ctx, &mut connect, &view, &failed).await?;
@@ -110,7 +108,8 @@ async fn run_steps(
             Err(StepError::Noted(_)) => ran = Ran::Refused,
             Err(error) => {
                 if error.is_fault() {
-                    ctx.faults.note(
+                    crate::reconcile::retry::record_failure(
+                        &ctx.observer.memory,
                         &connect.uid().unwrap_or_default(),
                         decision,
                         index,

@@ -31,6 +31,7 @@ use super::unreadable::tell_of_the_blind;
 use super::watches::{Scope, Watch, Watches};
 use crate::cluster::{self, canary};
 use crate::k8s::caches::Caches;
+use crate::memory::{EXPIRY, Memory};
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
 use crate::reconcile::context::{Context, ReconcileError};
@@ -132,6 +133,7 @@ impl Start {
             tokio::select! {
                 () = tell_of_the_blind(progress, health, self.ctx.metrics.clone()) => {}
                 () = select_all(made).for_each(|()| std::future::ready(())) => {}
+                () = sweep(&self.ctx.observer.memory, &self.ctx.observer.caches) => {}
                 _ = join_all(controllers) => {}
             }
         }
@@ -331,4 +333,11 @@ async fn drive<T, E: std::fmt::Display>(
         }
     }
     heartbeat.finish();
+}
+
+async fn sweep(memory: &Memory, caches: &Caches) {
+    loop {
+        tokio::time::sleep(EXPIRY).await;
+        memory.sweep(&caches.owner_uids());
+    }
 }

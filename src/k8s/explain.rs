@@ -1,21 +1,19 @@
 //! Why a pod or a volume is not made. Whoever refuses it tells that in Events alone, so these are
 //! read while something is missing, and only then.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::ListParams;
-use parking_lot::Mutex;
 use rivven_fsm::cluster as fsm;
 use tokio::time::Instant;
 
 use super::error::ObserveError;
 use super::key::ClusterKey;
 use super::redact;
+use crate::memory::{EXPIRY, Events, Memory, Waiting};
 use crate::names;
 use crate::observer::Observer;
 
@@ -29,15 +27,10 @@ const LASTING: Duration = Duration::from_secs(10);
 const CREATING: Duration = Duration::from_secs(30);
 /// How soon Events are read again.
 const AGAIN: Duration = Duration::from_secs(10);
-/// How long an object is remembered for which nothing is missing any more.
-const FORGOTTEN: Duration = Duration::from_mins(10);
 
 /// How the API server says that a rule is against a pod. Whatever else it answers is a fault, of a
 /// webhook for example, and it may admit the same pod a moment later.
 const REFUSALS: [&str; 3] = ["is forbidden: ", " denied the request", "is invalid: "];
-
-/// The Events about an object, or why they could not be read.
-type Events = Result<Arc<[Event]>, String>;
 
 /// The Events about an object for which something has been missing for a while.
 struct Explained {
@@ -45,66 +38,37 @@ struct Explained {
     events: Events,
 }
 
-struct Asked {
-    since: Instant,
-    last: Instant,
-    events: Option<(Instant, Events)>,
+/// Records that an object still waits. Returns for how long, and its Events if they are recent.
+fn record_waiting(memory: &Memory, uid: &str) -> (Duration, Option<Events>) {
+    memory.update(uid, |state| {
+        let now = Instant::now();
+        let before = state.waiting.take().filter(|w| w.last_seen + EXPIRY > now);
+        let (since, events) = before.map_or((now, None), |before| (before.since, before.events));
+        let events = events.filter(|(at, _)| at.elapsed() < AGAIN);
+        state.waiting = Some(Box::new(Waiting {
+            since,
+            last_seen: now,
+            events: events.clone(),
+        }));
+        (now - since, events.map(|(_, events)| events))
+    })
 }
 
-/// The objects for which something is missing, by uid.
-#[derive(Clone, Default)]
-pub(crate) struct Missed(Arc<Mutex<HashMap<String, Asked>>>);
+fn stop_waiting(memory: &Memory, uid: &str) {
+    memory.get(uid, |state| state.waiting.take());
+}
 
-impl Missed {
-    /// Notes that something is missing. Gives for how long, and the Events about it if they were
-    /// just read.
-    fn note(&self, uid: &str) -> (Duration, Option<Events>) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
-        all.retain(|_, asked| asked.last + FORGOTTEN > now);
-        let asked = all.entry(uid.to_owned()).or_insert(Asked {
-            since: now,
-            last: now,
-            events: None,
-        });
-        asked.last = now;
-        let events = asked.events.as_ref().filter(|(at, _)| at.elapsed() < AGAIN);
-        (
-            asked.since.elapsed(),
-            events.map(|(_, events)| events.clone()),
-        )
+/// Returns when to reconcile a cluster again that lacks pods, because Events are not watched.
+pub(crate) fn events_poll_interval(memory: &Memory, seen: &fsm::Observation) -> Option<Duration> {
+    let set = seen.stateful_set.as_ref();
+    let set = set.filter(|set| !set.deleting && seen.deletion.is_none())?;
+    if !seen.brokers.iter().any(|broker| is_missing(broker, set)) {
+        let mut pods = seen.brokers.iter().filter_map(|broker| broker.pod.as_ref());
+        return pods.any(is_creating).then_some(AGAIN);
     }
-
-    fn keep(&self, uid: &str, events: &Events) {
-        if let Some(asked) = self.0.lock().get_mut(uid) {
-            asked.events = Some((Instant::now(), events.clone()));
-        }
-    }
-
-    /// Notes that nothing is missing.
-    fn forget(&self, uid: &str) {
-        self.0.lock().remove(uid);
-    }
-
-    /// How soon to look again at a cluster that lacks pods: no watch reports an Event.
-    pub(crate) fn looks_again_in(&self, observed: &fsm::Observation) -> Option<Duration> {
-        let set = observed
-            .stateful_set
-            .as_ref()
-            .filter(|set| !set.deleting && observed.deletion.is_none())?;
-        if !observed
-            .brokers
-            .iter()
-            .any(|broker| is_missing(broker, set))
-        {
-            let mut pods = observed
-                .brokers
-                .iter()
-                .filter_map(|broker| broker.pod.as_ref());
-            return pods.any(is_creating).then_some(AGAIN);
-        }
-        let missing_for = self.0.lock().get(&set.uid)?.since.elapsed();
-        Some(if missing_for < GRACE { GRACE } else { AGAIN })
-    }
+    let since = memory.get(&set.uid, |state| Some(state.waiting.as_ref()?.since))?;
+    let missing_for = since.elapsed();
+    Some(if missing_for < GRACE { GRACE } else { AGAIN })
 }
 
 /// Says of each broker that has no pod, or whose volume is not there, why.
@@ -118,7 +82,7 @@ pub(crate) async fn explain_brokers(
         return;
     };
     if brokers.iter().all(|broker| !is_missing(broker, set)) {
-        observer.missed.forget(&set.uid);
+        stop_waiting(&observer.memory, &set.uid);
     }
     for broker in brokers {
         if is_missing(broker, set) {
@@ -140,7 +104,7 @@ pub(crate) async fn explain_brokers(
                     unschedulable.message = format!("{}; its volume: {why}", unschedulable.message);
                 }
             }
-            _ => observer.missed.forget(&claim.uid),
+            _ => stop_waiting(&observer.memory, &claim.uid),
         }
     }
 }
@@ -148,9 +112,9 @@ pub(crate) async fn explain_brokers(
 /// Adds why the kubelet does not create the container, which the pod's status leaves out.
 pub(crate) async fn explain_start(observer: &Observer, namespace: &str, pod: &mut fsm::Pod) {
     if !is_creating(pod) {
-        return observer.missed.forget(&pod.uid);
+        return stop_waiting(&observer.memory, &pod.uid);
     }
-    if observer.missed.note(&pod.uid).0 < CREATING {
+    if record_waiting(&observer.memory, &pod.uid).0 < CREATING {
         return;
     }
     let explained = read_events(observer, namespace, &pod.uid).await;
@@ -211,7 +175,7 @@ pub(crate) async fn why_no_pod_of_job(
 /// The Events about the object with this uid, for which something is missing. `None`: not for
 /// long enough to ask.
 async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<Explained> {
-    let (missing_for, events) = observer.missed.note(uid);
+    let (missing_for, events) = record_waiting(&observer.memory, uid);
     if missing_for < GRACE || observer.trusts {
         return None;
     }
@@ -228,7 +192,10 @@ async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<
     let events: Events = events
         .map(|events| events.items.into())
         .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
-    observer.missed.keep(uid, &events);
+    let read = (Instant::now(), events.clone());
+    observer
+        .memory
+        .get(uid, |state| state.waiting.as_mut()?.events.replace(read));
     Some(Explained {
         missing_for,
         events,

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::cluster::Presence;
 use serde_json::{Value, json};
 
-use super::compare;
+use super::{compare, written};
 use crate::observer::Observer;
 
 pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
@@ -22,7 +22,7 @@ pub(crate) fn compare_object(
 ) -> Presence {
     match presence(desired, live, uid) {
         Presence::Drifted
-            if live.is_some_and(|live| observer.refusals.is_altered(desired, live)) =>
+            if live.is_some_and(|live| written::is_mutated(&observer.memory, desired, live)) =>
         {
             Presence::Current
         }

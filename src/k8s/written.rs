@@ -1,81 +1,73 @@
-//! What was written and no cache shows yet.
+//! Tracks our own writes to owned objects: whether the caches have them yet, and whether an admission
+//! policy mutated them.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::caches::Caches;
+use super::compare;
+use crate::memory::{Memory, PendingWrite};
 
 /// How long a write may be missing in a cache. After that, somebody has deleted the object, or a
 /// watch is down or behind, as when others write much. Then a change is not held up any longer: the
 /// API server refuses what is written from an outdated version.
 const SHOWN_WITHIN: Duration = Duration::from_secs(1);
 
-/// The objects, by the uid of their owner.
-#[derive(Default)]
-pub(crate) struct Unseen(HashMap<String, Vec<Written>>);
-
-/// A write of an object.
-struct Written {
-    kind: String,
-    namespace: String,
-    name: String,
-    version: u64,
-    at: Instant,
-}
-
-impl Unseen {
-    /// Notes what a write has made. What was made may have other owners besides, who come first.
-    pub(crate) fn note(&mut self, desired: &Value, made: &Value) {
-        let [owner, kind, name] = whose(desired);
-        let text = |field| made["metadata"][field].as_str().unwrap_or_default();
-        self.0.entry(owner).or_default().push(Written {
-            kind,
+/// Records the API server's answer to a write.
+pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
+    let (owner, [kind, name]) = identify(desired);
+    let text = |field| written["metadata"][field].as_str().unwrap_or_default();
+    let is_mutated = !compare::is_current(desired, written);
+    memory.update(owner, |state| {
+        state.pending_writes.push(PendingWrite {
+            kind: kind.clone(),
             namespace: text("namespace").to_owned(),
-            name,
+            name: name.clone(),
             version: text("resourceVersion").parse().unwrap_or(0),
             at: Instant::now(),
         });
-    }
-
-    /// Whether the caches show all that was written for an owner.
-    pub(crate) fn is_none_of(&mut self, owner: &str, caches: &Caches) -> bool {
-        let Some(written) = self.0.get_mut(owner) else {
-            return true;
-        };
-        written.retain(|written| {
-            let seen = caches.version(&written.kind, &written.namespace, &written.name);
-            seen.is_some_and(|seen| seen < written.version) && written.at.elapsed() < SHOWN_WITHIN
-        });
-        let none = written.is_empty();
-        if none {
-            self.0.remove(owner);
+        if is_mutated {
+            state.mutated.insert([kind, name], revision(written));
+        } else {
+            state.mutated.remove(&[kind, name]);
         }
-        none
-    }
-
-    /// The owner is gone.
-    pub(crate) fn forget(&mut self, owner: &str) {
-        self.0.remove(owner);
-    }
+    });
 }
 
-/// The uid of its owner, its kind and its name, as the operator wants it: of a live one, others may
-/// be the first owner.
-pub(crate) fn whose(desired: &Value) -> [String; 3] {
+/// Returns whether the caches have all our writes for an owner. Closes the race between a write and
+/// its watch event: a decision from the old object would repeat the write until the event arrives.
+pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool {
+    let is_pending = |write: &PendingWrite| {
+        let cached = caches.version(&write.kind, &write.namespace, &write.name);
+        cached.is_some_and(|cached| cached < write.version) && write.at.elapsed() < SHOWN_WITHIN
+    };
+    let pending = memory.get(owner, |state| {
+        state.pending_writes.retain(is_pending);
+        state.pending_writes.first().map(|write| write.version)
+    });
+    pending.is_none()
+}
+
+/// Returns whether a live object differs only by a mutation that the next write would get again.
+pub(crate) fn is_mutated(memory: &Memory, desired: &Value, live: &Value) -> bool {
+    let (owner, object) = identify(desired);
+    let mutated = memory.get(owner, |state| state.mutated.get(&object).cloned());
+    mutated == Some(revision(live)) && compare::was_written(desired, live)
+}
+
+/// Returns the owner's uid, the kind and the name. A live object may list another owner first.
+fn identify(desired: &Value) -> (&str, [String; 2]) {
+    let metadata = &desired["metadata"];
+    let owner = metadata["ownerReferences"][0]["uid"].as_str();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    [
-        &desired["metadata"]["ownerReferences"][0]["uid"],
-        &desired["kind"],
-        &desired["metadata"]["name"],
-    ]
-    .map(text)
+    let object = [&desired["kind"], &metadata["name"]].map(text);
+    (owner.unwrap_or_default(), object)
 }
 
 /// Changes with everything that is written but a status, where the API server counts that.
-pub(crate) fn state(object: &Value) -> Value {
+fn revision(object: &Value) -> Value {
     let metadata = &object["metadata"];
     let counted = if metadata["generation"].is_null() {
         &metadata["resourceVersion"]
@@ -106,7 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_is_awaited_until_the_cache_shows_it_or_cannot() {
-        let (mut unseen, mut caches) = (Unseen::default(), Caches::default());
+        let (memory, mut caches) = (Memory::default(), Caches::default());
         let (store, mut shows) = reflector::store::<ConfigMap>();
         caches.config_maps.add(None, store);
         let mut show = |version| {
@@ -114,25 +106,25 @@ mod tests {
             shows.apply_watcher_event(&watcher::Event::Apply(object));
         };
         show(9);
-        assert!(unseen.is_none_of("owner", &caches));
+        assert!(are_cached(&memory, &caches, "owner"));
         let mut made = map("a", 10);
         made["metadata"]["ownerReferences"][0]["uid"] = json!("of somebody else");
-        unseen.note(&map("a", 9), &made);
-        assert!(!unseen.is_none_of("owner", &caches));
+        record(&memory, &map("a", 9), &made);
+        assert!(!are_cached(&memory, &caches, "owner"));
         show(10);
-        assert!(unseen.is_none_of("owner", &caches));
+        assert!(are_cached(&memory, &caches, "owner"));
 
         // Somebody has deleted it before the watch told of it.
-        unseen.note(&map("b", 0), &map("b", 11));
-        assert!(!unseen.is_none_of("owner", &caches));
+        record(&memory, &map("b", 0), &map("b", 11));
+        assert!(!are_cached(&memory, &caches, "owner"));
         advance(SHOWN_WITHIN).await;
-        assert!(unseen.is_none_of("owner", &caches));
+        assert!(are_cached(&memory, &caches, "owner"));
 
         let mut secret = map("c", 12);
         secret["kind"] = json!("Secret");
-        unseen.note(&secret, &secret);
+        record(&memory, &secret, &secret);
         assert!(
-            unseen.is_none_of("owner", &caches),
+            are_cached(&memory, &caches, "owner"),
             "Secrets are not watched"
         );
     }

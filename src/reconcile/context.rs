@@ -1,6 +1,5 @@
 //! What the reconciles of all kinds have in common.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +9,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::object::HasStatus;
 use kube::runtime::controller::Action;
-use parking_lot::Mutex;
 use rivven_fsm::warning::Warning;
 use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 use serde::Serialize;
@@ -18,21 +16,20 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::{error, info, warn};
 
-use super::faults::Faults;
-use super::retry::{Backoffs, Panics};
+use super::retry;
 use super::slots::{Turn, Turns};
 use crate::controllers::triggers::ClusterChanges;
 use crate::k8s::error::ObserveError;
 use crate::k8s::malformed::{RecordedStatus, recorded_status};
+use crate::k8s::permits::Permits;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::write::status;
+use crate::k8s::written;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::metrics::{Category, Metrics, Outcome, StepOutcome};
-use crate::retention::Retentions;
-use crate::retention::observe::forget_retention;
-use crate::shared::auth_secret::{forget_owner, forget_secrets};
+use crate::shared::auth_secret::forget_secrets;
 
 /// How soon to look again at an object after a step of it was refused: what that was remembered as
 /// changes the decision.
@@ -55,15 +52,14 @@ pub struct Context {
     pub metrics: Metrics,
     /// How often every object is looked at again although nothing happened.
     pub resync: Duration,
-    pub(crate) backoffs: Backoffs,
-    pub(crate) faults: Faults,
-    pub(crate) panics: Panics,
+
     /// The clusters whose canary shows something new.
     pub(crate) canaries: ClusterChanges,
     injects_panics: bool,
-    pub(crate) retentions: Retentions,
+    /// Limits the retention runs that read records at once, because a page may take 20 MiB.
+    pub(crate) record_readers: Permits,
     turns: Turns,
-    written: Mutex<HashMap<String, u64>>,
+
     clock: Clock,
 }
 
@@ -102,25 +98,23 @@ impl ReconcileError {
 
 impl Context {
     /// A context.
-    pub fn new(observer: Observer, executor: Executor, metrics: Metrics, resync: Duration) -> Self {
-        let clock = Arc::new(Utc::now);
-        let (backoffs, faults) = (Backoffs::default(), Faults::default());
-        let executor = executor.noting(observer.refusals().clone());
-        let (retentions, turns) = (Retentions::default(), Turns::default());
+    pub fn new(
+        observer: Observer,
+        mut executor: Executor,
+        metrics: Metrics,
+        resync: Duration,
+    ) -> Self {
+        executor.memory = observer.memory.clone();
         Self {
             observer,
             executor,
             metrics,
             resync,
-            backoffs,
-            faults,
-            retentions,
-            turns,
-            panics: Panics::default(),
+            record_readers: Permits::new(2),
+            turns: Turns::default(),
             canaries: ClusterChanges::new(),
             injects_panics: false,
-            written: Mutex::default(),
-            clock,
+            clock: Arc::new(Utc::now),
         }
     }
 
@@ -184,15 +178,19 @@ impl Context {
     /// between a write and the watch that brings it back: a decision from the status before would
     /// write, and tell, the same transition twice.
     fn lags(&self, meta: &ObjectMeta) -> Option<Action> {
-        let mut written = self.written.lock();
-        let uid = meta.uid.as_deref()?;
-        if version(meta.resource_version.as_deref()) < written.get(uid).copied() {
+        let (memory, uid) = (&self.observer.memory, meta.uid.as_deref()?);
+        let cached = version(meta.resource_version.as_deref());
+        let pending = memory.get(uid, |state| {
+            state
+                .written_version
+                .take_if(|written| Some(*written) <= cached);
+            state.written_version
+        });
+        if pending.is_some() {
             return Some(Action::requeue(CACHE_LAG));
         }
-        // The cache has caught up, and never falls back.
-        written.remove(uid);
-        let (refusals, caches) = (self.observer.refusals(), self.observer.caches());
-        (!refusals.are_written_seen(uid, caches)).then(|| Action::requeue(MADE_LAG))
+        (!written::are_cached(memory, &self.observer.caches, uid))
+            .then(|| Action::requeue(MADE_LAG))
     }
 
     /// Notes this process's own write to an object.
@@ -200,16 +198,22 @@ impl Context {
         if let (Some(uid), Some(version)) =
             (&written.uid, version(written.resource_version.as_deref()))
         {
-            self.written.lock().insert(uid.clone(), version);
+            self.observer
+                .memory
+                .update(uid, |state| state.written_version = Some(version));
         }
     }
 
     /// Whether a watch brings back what this process wrote last, which knows it and has said when
     /// to look again.
     pub(crate) fn is_echo(&self, meta: &ObjectMeta) -> bool {
-        let written = self.written.lock();
         let seen = version(meta.resource_version.as_deref());
-        seen.is_some() && seen == meta.uid.as_ref().and_then(|uid| written.get(uid)).copied()
+        seen.is_some()
+            && seen
+                == meta
+                    .uid
+                    .as_ref()
+                    .and_then(|uid| self.observer.memory.get(uid, |state| state.written_version))
     }
 
     /// Forgets an object that is gone, or whose reconcile panicked.
@@ -232,13 +236,8 @@ impl Context {
                 .forget_workers(namespace, |worker| names::is_worker(name, worker));
         }
         if let Some(uid) = &meta.uid {
-            self.written.lock().remove(uid);
-            self.backoffs.reset(uid);
-            self.faults.forget(uid);
-            self.observer.refusals().forget_written(uid);
-            forget_retention(&self.observer, uid);
-            forget_owner(&self.observer, uid);
-            self.retentions.forget(uid);
+            self.observer.memory.remove(uid);
+            self.observer.read_cache.remove_owned(uid);
         }
     }
 
@@ -478,8 +477,7 @@ impl Context {
         };
         self.metrics.reconciled(kind, outcome, began.elapsed());
         if let Some(uid) = &meta.uid {
-            self.backoffs.reset(uid);
-            self.faults.forget(uid);
+            retry::reset(&self.observer.memory, uid);
         }
         Action::requeue(
             decision
@@ -500,8 +498,7 @@ impl Context {
     ) -> Duration {
         self.metrics.failed(kind, error.category());
         let uid = meta.uid.as_deref().unwrap_or_default();
-        let wait = self.backoffs.next(uid);
-        self.faults.wait(uid, wait);
+        let wait = retry::next_delay(&self.observer.memory, uid);
         if !matches!(error, ReconcileError::Step(step) if !step.is_fault()) {
             warn!(object = %named(kind, meta), outcome = %error, retry_in = %format_args!("{wait:.1?}"));
         }

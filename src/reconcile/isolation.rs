@@ -7,9 +7,11 @@ use futures::future::BoxFuture;
 use kube::Resource;
 use kube::runtime::controller::Action;
 use rivven_fsm::{Decision, Kind};
+use tokio::time::Instant;
 use tracing::{error, warn};
 
 use super::context::{Context, ReconcileError, named};
+use super::retry;
 use crate::k8s::malformed::recorded_status;
 use crate::process::metrics::Category;
 use crate::process::panics::catch;
@@ -43,8 +45,10 @@ where
     let meta = object.meta();
     let uid = meta.uid.as_deref().unwrap_or_default();
     // The status that reports a panic triggers the next reconcile at once.
-    if let Some(wait) = ctx.panics.remaining(uid) {
-        return Ok(Action::requeue(wait));
+    let memory = &ctx.observer.memory;
+    let last_retry = memory.get(uid, |state| state.panic_retry);
+    if let Some((at, _)) = last_retry.filter(|(at, _)| *at > Instant::now()) {
+        return Ok(Action::requeue(at - Instant::now()));
     }
     let panic = match catch(work).await {
         Ok(reconciled) => return reconciled,
@@ -52,7 +56,9 @@ where
     };
     // The panic may have left it half updated.
     ctx.forget(kind, meta);
-    let wait = ctx.panics.note(uid);
+    let wait = retry::after_panic(last_retry);
+    let next_retry = Some((Instant::now() + wait, wait));
+    memory.update(uid, |state| state.panic_retry = next_retry);
     ctx.metrics.failed(kind, Category::Panic);
     error!(object = %named(kind, meta), outcome = %format_args!("the reconcile panicked: {panic:?}"), retry_in = %format_args!("{wait:.1?}"));
     let reported = catch(Box::pin(report(kind, object, ctx))).await;

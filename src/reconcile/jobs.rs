@@ -94,7 +94,7 @@ pub(crate) async fn reconcile<K: ByJobs>(
     }
 
     // What failed is told until it succeeds.
-    let fault = ctx.faults.standing(&uid, &decision);
+    let fault = crate::reconcile::retry::pending(&ctx.observer.memory, &uid, &decision);
     match &fault {
         Some(fault) if !fault.wait.is_zero() => return Ok(Action::requeue(fault.wait)),
         Some(_) => {}
@@ -109,7 +109,13 @@ pub(crate) async fn reconcile<K: ByJobs>(
             if error.is_fault() {
                 let words = error.to_string();
                 let failed = K::failed(&decision, step, &words);
-                ctx.faults.note(&uid, &decision, index, words);
+                crate::reconcile::retry::record_failure(
+                    &ctx.observer.memory,
+                    &uid,
+                    &decision,
+                    index,
+                    words,
+                );
                 object.record(&ctx, &view, &failed).await?;
             }
             return Err(error.into());

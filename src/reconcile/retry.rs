@@ -1,63 +1,87 @@
-//! Back-off per object: exponential with jitter, capped, forgotten at the first success.
+//! Retries failed reconciles with exponential back-off and jitter.
+//!
+//! The status that reports a failure triggers the next reconcile at once. So the failed step is
+//! remembered too, or a permanent failure would be retried as fast as the API server answers.
 
-use std::collections::HashMap;
+use std::fmt::Debug;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use parking_lot::Mutex;
+use backon::{BackoffBuilder, ExponentialBuilder};
+use rivven_fsm::Decision;
 use tokio::time::Instant;
 
-const FIRST: Duration = Duration::from_millis(500);
-const LIMIT: Duration = Duration::from_mins(1);
+use crate::memory::{FailedStep, Memory};
 
-/// The objects that failed, by uid.
-#[derive(Default)]
-pub struct Backoffs(Mutex<HashMap<String, ExponentialBackoff>>);
+const MIN_DELAY: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_mins(1);
 
-impl Backoffs {
-    /// How long to wait after one more failure of this object.
-    pub fn next(&self, uid: &str) -> Duration {
-        let mut all = self.0.lock();
-        let backoff = all.entry(uid.to_owned()).or_insert_with(|| {
-            ExponentialBuilder::new()
-                .with_min_delay(FIRST)
-                .with_max_delay(LIMIT)
-                .with_jitter()
-                .without_max_times()
-                .build()
-        });
-        backoff.next().unwrap_or(LIMIT)
-    }
-
-    /// The object succeeded, or is gone.
-    pub fn reset(&self, uid: &str) {
-        self.0.lock().remove(uid);
-    }
+/// Counts a failure, and returns the delay before the retry.
+pub(crate) fn next_delay(memory: &Memory, uid: &str) -> Duration {
+    let policy = ExponentialBuilder::new()
+        .with_min_delay(MIN_DELAY)
+        .with_max_delay(MAX_DELAY)
+        .with_jitter()
+        .without_max_times();
+    memory.update(uid, |state| {
+        let backoff = state.backoff.get_or_insert_with(|| policy.build().into());
+        let delay = backoff.next().unwrap_or(MAX_DELAY);
+        if let Some(failed) = &mut state.failed_step {
+            failed.retry_at = Instant::now() + delay;
+        }
+        delay
+    })
 }
 
-/// The objects whose reconcile panicked, by uid: when each is retried, and how long it waits for that.
-///
-/// A success does not reset this back-off, because several controllers reconcile a cluster and
-/// only one of them may panic. It starts anew when the last panic is long ago.
-#[derive(Default)]
-pub struct Panics(Mutex<HashMap<String, (Instant, Duration)>>);
+/// Forgets the failures of an object after a success.
+pub(crate) fn reset(memory: &Memory, uid: &str) {
+    memory.get(uid, |state| state.backoff.take());
+    memory.get(uid, |state| state.failed_step.take());
+}
 
-impl Panics {
-    /// How long to wait after one more panic.
-    pub fn note(&self, uid: &str) -> Duration {
-        let mut all = self.0.lock();
-        all.retain(|_, (retry, _)| retry.elapsed() < LIMIT);
-        let wait = all.get(uid).map_or(FIRST, |(_, wait)| LIMIT.min(*wait * 2));
-        all.insert(uid.to_owned(), (Instant::now() + wait, wait));
-        wait
-    }
+pub(crate) fn record_failure<S: Debug>(
+    memory: &Memory,
+    uid: &str,
+    decision: &Decision<S>,
+    index: usize,
+    error: String,
+) {
+    let failed = FailedStep {
+        decision: fingerprint(decision),
+        index,
+        error,
+        retry_at: Instant::now(),
+    };
+    memory.update(uid, |state| state.failed_step = Some(failed.into()));
+}
 
-    /// How long the object still has to wait.
-    pub fn remaining(&self, uid: &str) -> Option<Duration> {
-        let all = self.0.lock();
-        let remaining = all.get(uid)?.0.saturating_duration_since(Instant::now());
-        (!remaining.is_zero()).then_some(remaining)
-    }
+/// A step that failed when the same decision was last executed.
+pub(crate) struct Retry {
+    /// Its index in the decision.
+    pub step: usize,
+    pub error: String,
+    /// The remaining back-off.
+    pub wait: Duration,
+}
+
+pub(crate) fn pending<S: Debug>(memory: &Memory, uid: &str, of: &Decision<S>) -> Option<Retry> {
+    let failed = memory.get(uid, |state| state.failed_step.clone())?;
+    (failed.decision == fingerprint(of)).then(|| Retry {
+        step: failed.index,
+        error: failed.error,
+        wait: failed.retry_at.saturating_duration_since(Instant::now()),
+    })
+}
+
+/// Leaves out the messages, which may contain times.
+fn fingerprint<S: Debug>(decision: &Decision<S>) -> String {
+    format!("{:?}", (decision.phase, decision.reason, &decision.steps))
+}
+
+/// Returns the delay after a panic. Only time resets it, not a success: several controllers
+/// reconcile a cluster, and only one of them may panic.
+pub(super) fn after_panic(last_retry: Option<(Instant, Duration)>) -> Duration {
+    let recent = last_retry.filter(|(at, _)| at.elapsed() < MAX_DELAY);
+    recent.map_or(MIN_DELAY, |(_, delay)| MAX_DELAY.min(delay * 2))
 }
 
 #[cfg(test)]
@@ -65,12 +89,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_grows_is_capped_and_is_forgotten() {
-        let backoffs = Backoffs::default();
-        let waits: Vec<Duration> = (0..12).map(|_| backoffs.next("a")).collect();
-        assert!(waits[0] >= FIRST && waits[0] < 3 * FIRST, "{waits:?}");
-        assert!(waits[11] >= LIMIT && waits[11] <= 2 * LIMIT, "{waits:?}");
-        backoffs.reset("a");
-        assert!(backoffs.next("a") < 3 * FIRST);
+    fn backoff_grows_is_capped_and_is_reset() {
+        let memory = Memory::default();
+        let delays: Vec<Duration> = (0..12).map(|_| next_delay(&memory, "a")).collect();
+        assert!((MIN_DELAY..3 * MIN_DELAY).contains(&delays[0]));
+        assert!((MAX_DELAY..=2 * MAX_DELAY).contains(&delays[11]));
+        reset(&memory, "a");
+        assert!(next_delay(&memory, "a") < 3 * MIN_DELAY);
     }
 }

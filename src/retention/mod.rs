@@ -6,7 +6,6 @@
 pub(crate) mod execute;
 pub(crate) mod observe;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use futures::StreamExt;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use parking_lot::Mutex;
 use rivven_fsm::retention::{Expired, Schedule};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -25,48 +23,14 @@ use self::observe::{
     retention_target, topics_and_time,
 };
 use crate::api::RivvenCluster;
-use crate::k8s::permits::Permits;
 use crate::k8s::write::error::StepError;
 use crate::reconcile::context::{Context, ReconcileError};
 use crate::shared::canary;
 
-/// How many clusters are read at once: a page of records may take 20 MiB of memory.
-const READERS: usize = 2;
 /// How many pages of a cluster are read before what expired is deleted, and others have their turn.
 const PAGES: usize = 100;
 /// How long a write to the canary topic counts as proof that the disk is not full.
 const WRITABLE_FOR: Duration = Duration::from_secs(1);
-
-/// What is known of each cluster.
-pub(crate) struct Retentions {
-    /// By its uid.
-    schedules: Mutex<HashMap<String, Schedule>>,
-    /// Each namespace takes one reader, so that slow brokers of one team leave the other to the rest.
-    readers: Permits,
-}
-
-impl Default for Retentions {
-    fn default() -> Self {
-        Self {
-            schedules: Mutex::default(),
-            readers: Permits::new(READERS),
-        }
-    }
-}
-
-impl Retentions {
-    pub(crate) fn forget(&self, uid: &str) {
-        drop(self.take(uid));
-    }
-
-    fn take(&self, uid: &str) -> Option<Schedule> {
-        self.schedules.lock().remove(uid)
-    }
-
-    fn put(&self, uid: String, schedule: Schedule) {
-        self.schedules.lock().insert(uid, schedule);
-    }
-}
 
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
@@ -81,7 +45,9 @@ pub(crate) async fn reconcile(
     };
     let uid = cluster.uid().unwrap_or_default();
     // Nobody else looks at this cluster meanwhile.
-    let mut schedule = ctx.retentions.take(&uid).unwrap_or_default();
+    let memory = &ctx.observer.memory;
+    let schedule = memory.get(&uid, |state| state.retention_schedule.take());
+    let mut schedule = schedule.unwrap_or_default();
     if schedule.is_due(
         &target.incarnation,
         &target.rules,
@@ -100,7 +66,7 @@ pub(crate) async fn reconcile(
         );
     }
     let wait = schedule.wait(ctx.now().timestamp_millis(), ctx.resync);
-    ctx.retentions.put(uid, schedule);
+    memory.update(&uid, |state| state.retention_schedule = Some(schedule));
     Ok(Action::requeue(wait))
 }
 
@@ -167,11 +133,7 @@ async fn weigh(
         let Some(unread) = schedule.unread() else {
             break;
         };
-        let _reader = ctx
-            .retentions
-            .readers
-            .acquire(&target.address.namespace)
-            .await;
+        let _reader = ctx.record_readers.acquire(&target.address.namespace).await;
         if let Some(page) = record_sizes(&ctx.observer, target, &unread).await? {
             schedule.weigh(unread, &page);
         }

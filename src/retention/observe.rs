@@ -1,13 +1,12 @@
 //! How much of the records of a cluster's topics is kept, where its brokers delete none by
 //! themselves.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
-use parking_lot::Mutex;
 use rivven_fsm::retention::{
     Aged, Kept, Listed, Log, Millis, NO_LIMIT, Owner, Question, Rules, Scope, Unread, Weighed, kept,
 };
@@ -16,6 +15,7 @@ use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{self, BrokerAddress, Token, as_reported, capabilities};
 use crate::k8s::key::ClusterKey;
+use crate::memory::RetentionResult;
 use crate::observer::Observer;
 use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
 use crate::shared::auth_secret::read_auth_secret;
@@ -26,18 +26,6 @@ use crate::shared::topic_owner::manages_topic;
 /// How many partitions are asked about at once, on one connection: the broker works off its
 /// requests one by one.
 const AT_ONCE: usize = 8;
-
-/// What the last look at the retention of each cluster told, by its uid.
-pub(crate) type Outcomes = Arc<Mutex<HashMap<String, Outcome>>>;
-
-/// What a look at the retention of a cluster told.
-#[derive(Clone, Default)]
-pub(crate) struct Outcome {
-    /// Why expired records could not be deleted.
-    pub(crate) failure: Option<String>,
-    /// The fewest bytes that are kept of a partition.
-    pub(crate) fewest_bytes: Option<u64>,
-}
 
 /// What was seen of a cluster whose old records are to be deleted.
 pub struct RetentionTarget {
@@ -206,19 +194,13 @@ pub(crate) fn remember_retention(
     rules: &Rules,
     failure: Option<String>,
 ) {
-    let told = Outcome {
+    let result = Some(Box::new(RetentionResult {
         failure,
         fewest_bytes: rules.fewest_bytes(),
-    };
+    }));
     observer
-        .retention_outcomes
-        .lock()
-        .insert(uid.to_owned(), told);
-}
-
-/// Forgets the retention of a cluster that is gone.
-pub(crate) fn forget_retention(observer: &Observer, uid: &str) {
-    observer.retention_outcomes.lock().remove(uid);
+        .memory
+        .update(uid, |state| state.retention_result = result);
 }
 
 /// How much is kept of each topic that a `RivvenTopic` names.

@@ -1,10 +1,8 @@
 //! The live objects of a cluster, as they are held against what is wanted.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::Resource;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::Value;
 
@@ -72,7 +70,12 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_
     let secret = match live_cluster_object(observer, cluster, Object::AuthSecret).await {
         Ok(Some(secret)) => secret,
         Ok(None) => {
-            let keys = observer.last_keys.lock().get(cluster.uid).cloned();
+            let last = observer.memory.get(cluster.uid, |state| state.auth.clone());
+            let keys = last.map(|last| Keys {
+                token: last.0,
+                login: last.1,
+                live: Arc::default(),
+            });
             let presence = Presence::Missing;
             return OwnSecret { presence, keys };
         }
@@ -87,7 +90,12 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_
             OwnSecret::without_keys(Presence::Unknown { why })
         }
         (Presence::Current, Some(keys)) => {
-            remember_keys(observer, cluster, &keys);
+            if keys.bytes() <= LARGEST_KEYS {
+                let auth = Some(Box::new((keys.token.clone(), keys.login.clone())));
+                observer
+                    .memory
+                    .update(cluster.uid, |state| state.auth = auth);
+            }
             observer
                 .read_cache
                 .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
@@ -120,37 +128,12 @@ fn assumed_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecre
     }
 }
 
-/// Keeps what the Secret of a cluster holds, for when somebody deletes it. That of clusters
-/// which are gone is forgotten.
-fn remember_keys(observer: &Observer, cluster: ClusterKey<'_>, keys: &Keys) {
-    let clusters = observer.caches.clusters.select_all(|_| true);
-    let uids = clusters.iter().filter_map(|of| of.meta().uid.as_deref());
-    let uids: HashSet<&str> = uids.collect();
-    let mut last = observer.last_keys.lock();
-    last.retain(|uid, _| uids.contains(uid.as_str()));
-    if keys.bytes() <= LARGEST_KEYS {
-        let live = Arc::default();
-        last.insert(
-            cluster.uid.to_owned(),
-            Keys {
-                live,
-                ..keys.clone()
-            },
-        );
-    }
-}
-
 /// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
 /// namespace share are read again.
 pub(crate) fn forget_secrets(observer: &Observer, namespace: &str, uid: &str) {
-    forget_owner(observer, uid);
-    observer.last_keys.lock().remove(uid);
-    observer.read_cache.remove_shared(namespace);
-}
-
-/// Forgets what was read for this object alone.
-pub(crate) fn forget_owner(observer: &Observer, uid: &str) {
+    observer.memory.get(uid, |state| state.auth.take());
     observer.read_cache.remove_owned(uid);
+    observer.read_cache.remove_shared(namespace);
 }
 
 fn keys(live: Value) -> Option<Keys> {
@@ -212,6 +195,11 @@ mod tests {
         assert_eq!(held(), 2);
         forget_secrets(&observer, "ns", "u");
         assert_eq!(held(), 0);
-        assert!(observer.last_keys.lock().is_empty());
+        assert!(
+            observer
+                .memory
+                .get("u", |state| state.auth.take())
+                .is_none()
+        );
     }
 }

@@ -80,9 +80,11 @@ async fn look(
             .topic(&namespace, &name, TopicFacts::of(&standing.topic, state));
     }
     let passes = is_passing(&decision) && !standing.passed;
-    let fault = ctx
-        .faults
-        .standing(&standing.topic.uid().unwrap_or_default(), &decision);
+    let fault = crate::reconcile::retry::pending(
+        &ctx.observer.memory,
+        &standing.topic.uid().unwrap_or_default(),
+        &decision,
+    );
     if let Some(fault) = &fault {
         let failed = step_failed(&decision, &decision.steps[fault.step], &fault.error);
         record(ctx, standing, &view, &failed).await?;
@@ -131,7 +133,8 @@ async fn run_steps(
         }
         if let Err(error) = outcome {
             if error.is_fault() {
-                ctx.faults.note(
+                crate::reconcile::retry::record_failure(
+                    &ctx.observer.memory,
                     &topic.uid().unwrap_or_default(),
                     decision,
                     index,

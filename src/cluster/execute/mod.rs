@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use self::admin::{at_leader, bootstrap};
 use self::canary::{create_canary, record_canary};
 use self::races::{ensure_claims_not_deleted, ensure_size_not_requested};
-use super::moves;
 use super::observe::ClusterView;
 use super::observe::history::Halt;
+use super::{moves, rejections};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::pod::APPLICATION;
@@ -382,18 +382,18 @@ pub(super) fn remember_outcome(executor: &Executor, step: &Step, outcome: Outcom
         (ExpandVolume { uid, bytes, .. } | TryExpansion { uid, bytes, .. }, Err(error))
             if error.is_refusal() =>
         {
-            executor.refusals.note(uid, *bytes, error.to_string());
+            rejections::record_size(&executor.memory, uid, *bytes, error.to_string());
             Err(StepError::Noted(error.to_string()))
         }
         (RestartPod { uid, .. }, Err(StepError::Held(words))) => {
-            executor.refusals.note_held(uid, words.clone());
+            rejections::record_eviction(&executor.memory, uid, words.clone());
             Err(StepError::Held(words))
         }
         (
             ExpandVolume { uid, .. } | TryExpansion { uid, .. } | RestartPod { uid, .. },
             Ok(done),
         ) => {
-            executor.refusals.forget(uid);
+            rejections::clear(&executor.memory, uid);
             Ok(done)
         }
         (_, outcome) => outcome,

@@ -1,16 +1,17 @@
 //! The access rules of topics: all of a cluster for its ConfigMap, and whether those of one topic
 //! stand there.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::api::{RivvenCluster, RivvenTopic};
+use crate::memory::CollectedAcls;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::acls::{self, Rules};
@@ -20,9 +21,6 @@ use crate::shared::topic_owner::{made_there, manages_topic};
 /// How long what was gathered counts. A cluster's own ConfigMap wakes it: while thousands of topics
 /// are made, each with rules, it would be written without an end.
 pub const GATHERED_FOR: Duration = Duration::from_secs(1);
-
-/// The rules of each cluster, by uid and generation, and when they were gathered.
-pub(crate) type Gathered = HashMap<(Option<String>, Option<i64>), (Instant, Arc<Rules>)>;
 
 /// Whether the spec of a topic as it is now was looked at, and is not refused.
 pub fn is_accepted(topic: &RivvenTopic) -> bool {
@@ -49,56 +47,61 @@ pub(super) fn add_acls(observer: &Observer, cluster: &RivvenCluster, desired: &m
         .into_iter()
         .flatten()
         .filter_map(|(_, text)| text.as_str());
-    let rules = collect_acls(observer, cluster, before.map_or("", String::as_str));
-    let file = acls::file(&rules, others.map(str::len).sum());
+    let (uid, generation) = (cluster.uid().unwrap_or_default(), cluster.meta().generation);
+    let recent = observer.memory.get(&uid, |state| state.acls.clone());
+    let recent =
+        recent.filter(|acls| acls.generation == generation && acls.at.elapsed() < GATHERED_FOR);
+    let collected = recent.unwrap_or_else(|| {
+        Arc::new(CollectedAcls {
+            rules: collect_acls(observer, cluster, before.map_or("", String::as_str)),
+            generation,
+            at: Instant::now(),
+        })
+    });
+    let file = acls::file(&collected.rules, others.map(str::len).sum());
+    observer
+        .memory
+        .update(&uid, |state| state.acls = Some(collected));
     desired["data"][names::ACLS_KEY] = Value::String(file);
 }
 
 /// Of a topic whose spec is refused, or was not looked at yet, the rules stay as they are
 /// `written`: a number of partitions that cannot be must not cut its clients off. So they do
 /// where the object that says them cannot be read.
-fn collect_acls(observer: &Observer, cluster: &RivvenCluster, written: &str) -> Arc<Rules> {
-    let mut gathered = observer.acls.lock();
-    gathered.retain(|_, (at, _)| at.elapsed() < GATHERED_FOR);
-    let (_, rules) = gathered
-        .entry((cluster.uid(), cluster.metadata.generation))
-        .or_insert_with(|| {
-            let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-            let all_read = unreadable_scopes::<RivvenTopic>(observer, &home, &name).is_empty();
-            let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
-            for (namespace, name) in observer.caches.topic_names.of(Some((&home, &name))) {
-                let Some(found) = observer.caches.topics.get(&namespace, &name) else {
-                    continue;
-                };
-                let topic = found.unpack();
-                let is_read = topic.is_ok();
-                // Most topics have no rules, and then matter only to what may be said
-                // elsewhere.
-                let counts =
-                    |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
-                let topic = topic.ok().or_else(|| found.outline()).filter(counts);
-                let Some(topic) = topic.filter(|topic| made_there(topic, cluster)) else {
-                    continue;
-                };
-                let name = topic.topic_name();
-                if !manages_topic(observer, &topic, cluster) {
-                    // Its earlier rules are not kept for an object that cannot be read.
-                    known.insert(name);
-                    continue;
-                }
-                let lines = if is_read && (topic.spec.acls.is_empty() || is_accepted(&topic)) {
-                    acls::entries(&name, &topic.spec.acls)
-                } else {
-                    acls::found(written, &name)
-                };
-                rules.entry(namespace).or_default().extend(lines);
-                known.insert(name);
-            }
-            if !all_read {
-                let others = acls::found_beside(written, &known);
-                rules.entry(home).or_default().extend(others);
-            }
-            (Instant::now(), Arc::new(rules))
-        });
-    Arc::clone(rules)
+fn collect_acls(observer: &Observer, cluster: &RivvenCluster, written: &str) -> Rules {
+    let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let all_read = unreadable_scopes::<RivvenTopic>(observer, &home, &name).is_empty();
+    let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
+    for (namespace, name) in observer.caches.topic_names.of(Some((&home, &name))) {
+        let Some(found) = observer.caches.topics.get(&namespace, &name) else {
+            continue;
+        };
+        let topic = found.unpack();
+        let is_read = topic.is_ok();
+        // Most topics have no rules, and then matter only to what may be said
+        // elsewhere.
+        let counts = |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
+        let topic = topic.ok().or_else(|| found.outline()).filter(counts);
+        let Some(topic) = topic.filter(|topic| made_there(topic, cluster)) else {
+            continue;
+        };
+        let name = topic.topic_name();
+        if !manages_topic(observer, &topic, cluster) {
+            // Its earlier rules are not kept for an object that cannot be read.
+            known.insert(name);
+            continue;
+        }
+        let lines = if is_read && (topic.spec.acls.is_empty() || is_accepted(&topic)) {
+            acls::entries(&name, &topic.spec.acls)
+        } else {
+            acls::found(written, &name)
+        };
+        rules.entry(namespace).or_default().extend(lines);
+        known.insert(name);
+    }
+    if !all_read {
+        let others = acls::found_beside(written, &known);
+        rules.entry(home).or_default().extend(others);
+    }
+    rules
 }

@@ -20,10 +20,8 @@ pub(crate) fn retention_status(
     let able = &observed.capabilities;
     let spec = accepted_spec(observer, ClusterKey::of(cluster)).filter(|_| is_ours(able))?;
     let told = observer
-        .retention_outcomes
-        .lock()
-        .get(&cluster.uid()?)
-        .cloned()
+        .memory
+        .get(&cluster.uid()?, |state| state.retention_result.clone())
         .unwrap_or_default();
     let failure = told.failure.or_else(|| {
         let unread = unreadable_scopes::<RivvenTopic>(observer, &cluster.namespace()?, &cluster.name_any());

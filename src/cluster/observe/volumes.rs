@@ -10,7 +10,9 @@ use rivven_fsm::cluster::{self as fsm, Claim};
 
 use super::admission::Chosen;
 use super::stored::Stored;
+use crate::cluster::rejections;
 use crate::k8s::error::ObserveError;
+use crate::k8s::explain::events_poll_interval;
 use crate::k8s::key::ClusterKey;
 use crate::k8s::read::read_named;
 use crate::k8s::{kubelets, pod};
@@ -43,13 +45,14 @@ fn add_rejections(observer: &Observer, brokers: &mut [fsm::Broker], storage_byte
         .iter_mut()
         .filter_map(|broker| broker.claim.as_mut())
     {
-        claim.refused = observer.refusals.of(
+        claim.refused = rejections::size(
+            &observer.memory,
             &claim.uid,
             fsm::storage::desired_request(claim, storage_bytes),
         );
     }
     for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
-        pod.held = observer.refusals.held(&pod.uid);
+        pod.held = rejections::eviction(&observer.memory, &pod.uid);
     }
 }
 
@@ -116,7 +119,7 @@ pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) ->
         .filter(|_| runs);
     measured
         .into_iter()
-        .chain(observer.missed.looks_again_in(observed))
+        .chain(events_poll_interval(&observer.memory, observed))
         .min()
 }
 

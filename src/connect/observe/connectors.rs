@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::connect::{Connector, TopicRules, Topics};
+use rivven_fsm::cluster::RejectedRequest;
+use rivven_fsm::connect::{Connector, NewTopic, TopicRules, Topics};
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Reason};
 use tokio::task::yield_now;
@@ -13,6 +14,7 @@ use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::connect::render::translate::{self, Translated};
+use crate::memory::Memory;
 use crate::observer::Observer;
 
 /// The connectors that can run, as the worker takes them. The view is told why the others
@@ -27,7 +29,7 @@ pub(super) async fn translate_connectors(
     let observation = &mut view.observation;
     let promised = managed_topics(observer, connect);
     let refused_topics = match &observation.cluster {
-        Cluster::Ready { uid, .. } => observer.refusals.topics(uid),
+        Cluster::Ready { uid, .. } => rejected_topics(&observer.memory, uid),
         _ => BTreeMap::new(),
     };
     let asked = asked(connect);
@@ -128,4 +130,14 @@ async fn translated(
         add(sink_id(connector), sink(connector));
     }
     (translated, refused)
+}
+
+fn rejected_topics(memory: &Memory, cluster: &str) -> BTreeMap<NewTopic, RejectedRequest> {
+    memory.update(cluster, |state| {
+        let rejected = state.rejected_topics.iter();
+        rejected
+            .filter(|(_, rejection)| !rejection.is_expired())
+            .map(|(topic, rejection)| (topic.clone(), rejection.observed()))
+            .collect()
+    })
 }

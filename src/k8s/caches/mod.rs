@@ -86,6 +86,11 @@ where
             .collect()
     }
 
+    fn uids(&self) -> Vec<String> {
+        let all = self.select_all(|_| true);
+        all.iter().filter_map(|object| object.uid()).collect()
+    }
+
     fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Scope<K>> {
         self.scopes.iter().filter(move |scope| {
             scope
@@ -184,6 +189,17 @@ pub struct Caches {
 }
 
 impl Caches {
+    /// Returns the uids of the custom resources that own objects.
+    pub(crate) fn owner_uids(&self) -> BTreeSet<String> {
+        let uids = [
+            self.clusters.uids(),
+            self.connects.uids(),
+            self.backups.uids(),
+            self.restores.uids(),
+        ];
+        uids.into_iter().flatten().collect()
+    }
+
     /// The version at which an object that the operator made stands in its cache, 0 if it does not.
     /// `None`: nobody watches objects of this kind.
     pub(crate) fn version(&self, kind: &str, namespace: &str, name: &str) -> Option<u64> {

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::error::StepError;
 use super::executor::Executor;
-use crate::k8s::compare;
 use crate::k8s::merge::{merged, stamped};
+use crate::k8s::{compare, written};
 
 /// Field manager of every write.
 pub const MANAGER: &str = "rivven-operator";
@@ -62,7 +62,7 @@ impl Executor {
         };
         let made =
             serde_json::to_value(made).map_err(|error| StepError::Internal(error.to_string()))?;
-        self.refusals.note_written(desired, &made);
+        written::record(&self.memory, desired, &made);
         let text = |pointer| desired.pointer(pointer).and_then(Value::as_str);
         let [kind, name] = ["/kind", "/metadata/name"].map(|of| text(of).unwrap_or_default());
         let done = match live {

@@ -11,7 +11,7 @@ use tokio::time::sleep_until;
 use super::apply::MANAGER;
 use super::error::StepError;
 use super::event_correlator::EventCorrelator;
-use crate::memory::Refusals;
+use crate::memory::Memory;
 use crate::process::leader::Rights;
 
 /// What may be written now, by what the process knows of its lease.
@@ -23,8 +23,7 @@ pub struct Executor {
     pub(crate) client: Client,
     may_write: MayWrite,
     pub(super) reporter: Reporter,
-    /// What was refused, and what the API server made of objects that were written.
-    pub(crate) refusals: Refusals,
+    pub(crate) memory: Memory,
     pub(super) correlator: Arc<Mutex<EventCorrelator>>,
 }
 
@@ -39,16 +38,9 @@ impl Executor {
             client,
             may_write,
             reporter,
-            refusals: Refusals::default(),
+            memory: Memory::default(),
             correlator: Arc::default(),
         }
-    }
-
-    /// The same, which remembers where an observer looks what was refused, and what the API server
-    /// made of objects.
-    #[must_use]
-    pub fn noting(self, refusals: Refusals) -> Self {
-        Self { refusals, ..self }
     }
 
     /// Asked before every single write. Kubernetes has no fencing. Two things close the race

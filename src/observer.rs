@@ -103,11 +103,6 @@ impl Observer {
         &self.caches
     }
 
-    /// What specs may ask for.
-    pub(crate) fn allowed(&self) -> &Allowed {
-        &self.allowed
-    }
-
     /// The brokers.
     pub const fn brokers(&self) -> &Brokers {
         &self.brokers

@@ -16,6 +16,7 @@ pub mod backup;
 pub mod cluster;
 pub mod connect;
 pub mod decision;
+mod execution;
 pub mod guard;
 pub mod pattern;
 pub mod phase;
@@ -28,6 +29,7 @@ pub mod warning;
 pub mod window;
 
 pub use decision::{Blocked, Condition, ConditionStatus, ConditionType, Decision, Planned};
+pub use execution::StepRules;
 pub use guard::Guard;
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};
 pub use reason::{Cause, Reason};

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::observe::BackupView;
 use crate::api::RivvenBackup;
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
 use crate::names;
 use crate::shared::last_backup::LastBackup;
@@ -19,7 +19,7 @@ pub(crate) async fn backup_step(
     backup: &mut RivvenBackup,
     view: &BackupView,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     match step {
         Step::Note(_) | Step::Apply(_) => executor.may_write()?,
         Step::Delete { .. } => executor.may_act().await?,
@@ -54,7 +54,7 @@ pub(crate) async fn record_success(
     backup: &mut RivvenBackup,
     success: &Success,
     protected: &[String],
-) -> Result<String, StepError> {
+) -> StepResult {
     executor.may_write()?;
     let last = LastBackup {
         success: success.clone(),

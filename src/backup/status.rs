@@ -9,7 +9,7 @@ use crate::k8s::remembered;
 use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
 
 /// The status of a backup. `next`: when the next one begins.
-pub fn backup(
+pub fn build(
     object: &RivvenBackup,
     seen: &backup::Observation,
     (next, progress): (Option<DateTime<Utc>>, Option<u8>),

@@ -9,7 +9,7 @@ use kube::runtime::controller::Action;
 use tracing::debug;
 
 use crate::api::RivvenCluster;
-use crate::reconcile::context::{Context, ReconcileError};
+use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary::write;
 
 /// A refused write is reported within a minute.
@@ -18,7 +18,7 @@ const EVERY: Duration = Duration::from_secs(45);
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
     ctx: Arc<Context>,
-) -> Result<Action, ReconcileError> {
+) -> Reconciled {
     if let Ok(cluster) = &object.0
         && !cluster.spec.paused
         && cluster.metadata.deletion_timestamp.is_none()

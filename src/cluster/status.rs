@@ -16,7 +16,7 @@ use crate::k8s::write::status::{conditions, kubernetes_time};
 use crate::names;
 
 /// The status of a cluster.
-pub fn cluster(
+pub fn build(
     object: &RivvenCluster,
     seen: &cluster::Observation,
     decision: &Decision<cluster::Step>,

@@ -9,11 +9,11 @@ pub mod execute {
     pub use crate::k8s::write::executor::{Executor, MayWrite};
 
     pub mod report {
-        pub use crate::backup::status::backup;
-        pub use crate::cluster::status::cluster;
-        pub use crate::connect::status::connect;
-        pub use crate::restore::status::restore;
-        pub use crate::topic::status::topic;
+        pub use crate::backup::status::build as backup;
+        pub use crate::cluster::status::build as cluster;
+        pub use crate::connect::status::build as connect;
+        pub use crate::restore::status::build as restore;
+        pub use crate::topic::status::build as topic;
     }
 
     pub mod status {

@@ -14,7 +14,7 @@ use super::observe::ConnectView;
 use crate::api::RivvenConnect;
 use crate::broker::Brokers;
 use crate::k8s::write::apply::{self, random_hex};
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::memory::{Memory, Rejection};
 use crate::names;
@@ -26,7 +26,7 @@ pub(crate) async fn connect_step(
     view: &ConnectView,
     brokers: &Brokers,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     match step {
         Step::AddFinalizer | Step::Apply(_) => executor.may_write()?,
         _ => executor.may_act().await?,
@@ -78,11 +78,7 @@ pub(crate) async fn connect_step(
     }
 }
 
-async fn apply_connect(
-    executor: &Executor,
-    view: &ConnectView,
-    object: Object,
-) -> Result<String, StepError> {
+async fn apply_connect(executor: &Executor, view: &ConnectView, object: Object) -> StepResult {
     let secret = match object {
         Object::Secret(index) => Some(secret_data(view, index)?),
         _ => None,
@@ -121,7 +117,7 @@ async fn create_topic(
     brokers: &Brokers,
     topic: &NewTopic,
     assignments: &[Vec<u32>],
-) -> Result<String, StepError> {
+) -> StepResult {
     let Some((address, incarnation)) = &view.broker else {
         return Err(StepError::Moved("no broker runs any more".to_owned()));
     };

@@ -14,7 +14,7 @@ use crate::names;
 const JOB_NAME: &str = "batch.kubernetes.io/job-name";
 
 /// The status of a connect.
-pub fn connect(
+pub fn build(
     object: &RivvenConnect,
     seen: &connect::Observation,
     decision: &Decision<connect::Step>,

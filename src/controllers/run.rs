@@ -10,38 +10,44 @@
 //! | … of a pod, if a broker started | also its cluster's retention, and the topics, connects, backups and restores that refer to the cluster |
 //! | … of a ConfigMap, if access rules were written | also the topics that wait for that |
 
-use std::fmt::Debug;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::channel::mpsc::unbounded;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::select_all;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use kube::core::DeserializeGuard;
+use kube::runtime::WatchStreamExt;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
-use kube::runtime::{WatchStreamExt, watcher};
+use kube::runtime::watcher::Event::{Apply, Delete, InitApply};
 use kube::{Client, Resource};
-use rivven_fsm::Kind;
-use serde::de::DeserializeOwned;
 use tracing::debug;
 
-use super::triggers::{AclChanges, Cluster, ClusterChanges, Topic, Woken, wake};
+use super::triggers::Triggers;
 use super::unreadable::tell_of_the_blind;
 use super::watches::{Scope, Watch, Watches};
-use crate::cluster::{self, canary};
+use crate::api::{RivvenCluster, RivvenTopic};
+use crate::cluster::canary;
 use crate::k8s::caches::Caches;
+use crate::k8s::caches::packed::Packed;
+use crate::k8s::changes::{Changes, Trigger, name_of};
 use crate::memory::{EXPIRY, Memory};
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
-use crate::reconcile::context::{Context, ReconcileError};
-use crate::reconcile::isolation::isolated;
-use crate::reconcile::{jobs, slots};
-use crate::{connect, retention, topic};
+use crate::reconcile::isolation::isolate;
+use crate::reconcile::slots::ALL;
+use crate::reconcile::{Cached, Context, Reconciled, Reconciler, back_off, forget, reconcile};
+use crate::retention;
 
 /// How often a controller's loop shows that it is alive, and how long it may be silent.
 const BEAT: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_mins(1);
+
+type Cluster = DeserializeGuard<RivvenCluster>;
+type Task = BoxFuture<'static, ()>;
 
 /// Runs the controllers of `scopes` until `stop`. `context` is given the caches that the watches
 /// fill.
@@ -52,266 +58,197 @@ pub async fn run(
     stop: &Stop,
     context: impl FnOnce(Caches) -> Context,
 ) {
-    let (clusters, acls) = (ClusterChanges::new(), AclChanges::new());
-    let mut caches = Caches::default();
-    let open = |scope: &Scope| Watches::open(&client, scope, &mut caches, (&clusters, &acls));
-    let opened = scopes.iter().map(open).collect();
-    let start = Start {
-        ctx: Arc::new(context(caches)),
-        clusters,
-        acls,
-        stop: stop.clone(),
-    };
-    start.all(&scopes, opened, health).await;
+    let all = start(&client, scopes, health, stop, Box::new(context));
+    all.await;
 }
 
-/// What every controller is started with.
-struct Start {
+/// Not generic, so that it is compiled once and not in every program that calls [`run`].
+fn start(
+    client: &Client,
+    scopes: Vec<Scope>,
+    health: &Health,
+    stop: &Stop,
+    context: Box<dyn FnOnce(Caches) -> Context + '_>,
+) -> Task {
+    let (triggers, mut caches) = (Triggers::new(), Caches::default());
+    let (mut opened, mut owned) = (Vec::new(), Vec::new());
+    for scope in scopes {
+        let mut watches = Watches::new(client.clone(), &scope, &mut caches, &triggers);
+        let kinds = [
+            kind(watches.custom(&mut caches.clusters), Starter::clusters),
+            kind(watches.custom(&mut caches.topics), Starter::topics),
+            kind(watches.custom(&mut caches.connects), Starter::dependents),
+            kind(watches.custom(&mut caches.backups), Starter::dependents),
+            kind(watches.custom(&mut caches.restores), Starter::dependents),
+        ];
+        opened.push((scope, kinds));
+        owned.push(watches.run());
+    }
+    let (ctx, health) = (Arc::new(context(caches)), health.clone());
+    let mut controllers = Vec::new();
+    for (scope, kinds) in opened {
+        let starter = Starter {
+            ctx: Arc::clone(&ctx),
+            triggers: triggers.clone(),
+            health: health.clone(),
+            stop: stop.clone(),
+            scope,
+        };
+        controllers.extend(kinds.map(|start| start(&starter)));
+    }
+    Box::pin(async move {
+        let caches = &ctx.observer.caches;
+        tokio::select! {
+            () = tell_of_the_blind(caches.progress.clone(), health, ctx.metrics.clone()) => {}
+            () = sweep(&ctx.observer.memory, caches) => {}
+            _ = join_all(owned) => {}
+            _ = join_all(controllers) => {}
+        }
+    })
+}
+
+/// Defers the start of a controller until the context exists, which needs the caches of all scopes.
+fn kind<C: Cached>(
+    watch: Watch<C>,
+    start: fn(&Starter, Watch<C>) -> Task,
+) -> Box<dyn FnOnce(&Starter) -> Task> {
+    Box::new(move |starter| start(starter, watch))
+}
+
+/// Starts the controllers of one scope.
+struct Starter {
     ctx: Arc<Context>,
-    clusters: ClusterChanges,
-    acls: AclChanges,
+    triggers: Triggers,
+    health: Health,
     stop: Stop,
+    scope: Scope,
 }
 
-impl Start {
-    /// Boxed, so that it is compiled here and not again in every program that runs it.
-    fn all(
-        self,
-        scopes: &[Scope],
-        opened: Vec<Watches>,
-        health: &Health,
-    ) -> BoxFuture<'static, ()> {
-        let (mut controllers, mut made) = (Vec::new(), Vec::new());
-        for (Scope(scope), opened) in scopes.iter().zip(opened) {
-            let place = scope.as_deref().unwrap_or("all namespaces");
-            let beat = |what: &str| health.register(format!("{what} of {place}"), SILENCE);
-            let beat_of = |kind: Kind| beat(&format!("{kind} controller"));
-            let woken = opened.woken;
-            let store = &opened.clusters.store;
-            controllers.push(self.periodic(
-                store,
-                config(),
-                retention::reconcile,
-                beat("retention"),
-            ));
+impl Starter {
+    /// Starts the controller of a kind that refers to a cluster and needs no other triggers.
+    fn dependents<K: Reconciler>(&self, mut watch: Watch<DeserializeGuard<K>>) -> Task {
+        let store = watch.store.clone();
+        let dependents = self.triggers.clusters.subscribe(move |changed| {
+            let refers = |object: &K| changed.is_none() || object.cluster() == changed;
+            let found = store.state_filter(|object| object.0.as_ref().is_ok_and(refers));
+            found.iter().map(|object| name_of(object.meta())).collect()
+        });
+        watch.triggers.push(dependents);
+        self.reconciler(watch)
+    }
+
+    fn clusters(&self, mut watch: Watch<Cluster>) -> Task {
+        let (store, triggers) = (watch.store.clone(), self.triggers.clone());
+        watch.triggers.push(triggers.clusters_with_new_acls());
+        watch
+            .triggers
+            .push(changed(&self.ctx.canaries, store.clone()));
+        watch.events = Box::pin(watch.events.inspect_ok(move |event| match event {
+            Apply(DeserializeGuard(Ok(cluster))) | InitApply(DeserializeGuard(Ok(cluster))) => {
+                triggers.on_cluster(cluster);
+            }
+            Delete(cluster) => triggers.clusters.send_deleted(name_of(cluster.meta())),
+            _ => {}
+        }));
+        let periodic = || Watch {
+            store: store.clone(),
+            events: futures::stream::pending().boxed(),
+            triggers: vec![changed(&self.triggers.clusters, store.clone())],
+        };
+        let controllers = [
+            self.controller("retention", ALL, periodic(), |cluster, ctx| {
+                retention::reconcile(cluster, ctx).boxed()
+            }),
             // Without a limit, so that slow brokers delay the check of no other.
-            controllers.push(self.periodic(
-                store,
-                Config::default(),
-                canary::reconcile,
-                beat("canaries"),
-            ));
-            controllers.push(self.clusters(
-                opened.clusters,
-                woken.clusters,
-                beat_of(Kind::Cluster),
-            ));
-            controllers.push(self.topics(opened.topics, beat_of(Kind::Topic)));
-            controllers.push(self.referring(
-                (Kind::Connect, beat_of(Kind::Connect)),
-                (opened.connects, woken.connects),
-                |connect, own| connect.spec.cluster_ref.target(own),
-                connect::reconcile,
-            ));
-            controllers.push(self.referring(
-                (Kind::Backup, beat_of(Kind::Backup)),
-                (opened.backups, woken.backups),
-                |backup, own| (own, &backup.spec.cluster_ref.name),
-                jobs::reconcile,
-            ));
-            controllers.push(self.referring(
-                (Kind::Restore, beat_of(Kind::Restore)),
-                (opened.restores, woken.restores),
-                |restore, own| (own, &restore.spec.cluster_ref.name),
-                jobs::reconcile,
-            ));
-            made.push(opened.made);
-        }
-        let health = health.clone();
-        async move {
-            let progress = self.ctx.observer.caches().progress.clone();
-            tokio::select! {
-                () = tell_of_the_blind(progress, health, self.ctx.metrics.clone()) => {}
-                () = select_all(made).for_each(|()| std::future::ready(())) => {}
-                () = sweep(&self.ctx.observer.memory, &self.ctx.observer.caches) => {}
-                _ = join_all(controllers) => {}
-            }
-        }
-        .boxed()
+            self.controller("canaries", 0, periodic(), |cluster, ctx| {
+                canary::reconcile(cluster, ctx).boxed()
+            }),
+            self.reconciler(watch),
+        ];
+        join_all(controllers).map(drop).boxed()
     }
 
-    fn clusters(
-        &self,
-        watch: Watch<Cluster>,
-        woken: Woken<Cluster>,
-        heartbeat: Heartbeat,
-    ) -> BoxFuture<'static, ()> {
-        let canaries = changed(&self.ctx.canaries, watch.store.clone());
-        let (ctx, changes) = (Arc::clone(&self.ctx), self.clusters.clone());
-        let events = watch.events.inspect(move |event| match event {
-            Ok(watcher::Event::Delete(gone)) => {
-                ctx.forget(Kind::Cluster, gone.meta());
-                changes.gone(gone.meta());
+    fn topics(&self, mut watch: Watch<Packed<RivvenTopic>>) -> Task {
+        let (caches, triggers) = (&self.ctx.observer.caches, self.triggers.clone());
+        let (names, (duplicate, duplicates)) = (caches.topic_names.clone(), unbounded());
+        watch.triggers.extend([
+            triggers
+                .clusters
+                .subscribe(move |cluster| names.of(cluster)),
+            triggers.topics_awaiting_acls(caches.clone()),
+            duplicates.boxed(),
+        ]);
+        let ctx = Arc::clone(&self.ctx);
+        watch.events = Box::pin(watch.events.try_filter(move |event| {
+            let names = &ctx.observer.caches.topic_names;
+            if let Apply(packed) | InitApply(packed) = event {
+                if let Ok(topic) = &packed.unpack() {
+                    names.seen(topic);
+                    triggers.on_topic(topic, false);
+                } else if let Some(topic) = &packed.outline() {
+                    names.seen(topic);
+                }
+                // There may be thousands of topics, and the operator writes each twice.
+                return ready(!ctx.is_own_write(packed.meta()));
             }
-            Ok(watcher::Event::Apply(seen) | watcher::Event::InitApply(seen)) => {
-                changes.cluster(seen);
-            }
-            _ => {}
-        });
-        let controller = Controller::for_stream(events.applied_objects(), watch.store)
-            .with_config(config())
-            .reconcile_on(woken)
-            .reconcile_on(self.acls.clusters())
-            .reconcile_on(canaries)
-            .graceful_shutdown_on(self.stopped())
-            .run(
-                isolated(Kind::Cluster, cluster::reconcile),
-                cluster::back_off,
-                Arc::clone(&self.ctx),
-            );
-        drive(controller, heartbeat).boxed()
-    }
-
-    /// Of work that is repeated for each cluster, apart from its reconciles.
-    fn periodic<F>(
-        &self,
-        store: &Store<Cluster>,
-        config: Config,
-        reconcile: fn(Arc<Cluster>, Arc<Context>) -> F,
-        heartbeat: Heartbeat,
-    ) -> BoxFuture<'static, ()>
-    where
-        F: Future<Output = Result<Action, ReconcileError>> + Send + 'static,
-    {
-        let controller = Controller::for_stream(futures::stream::pending(), store.clone())
-            .with_config(config)
-            .reconcile_on(changed(&self.clusters, store.clone()))
-            .graceful_shutdown_on(self.stopped())
-            .run(
-                isolated(Kind::Cluster, reconcile),
-                cluster::back_off,
-                Arc::clone(&self.ctx),
-            );
-        drive(controller, heartbeat).boxed()
-    }
-
-    fn topics(&self, watch: Watch<Topic>, heartbeat: Heartbeat) -> BoxFuture<'static, ()> {
-        let (ctx, caches) = (Arc::clone(&self.ctx), self.ctx.observer.caches());
-        let (names, acls) = (caches.topic_names.clone(), self.acls.clone());
-        let (rival, rivals) = wake();
-        let events = watch.events.inspect(move |event| match event {
-            Ok(watcher::Event::Apply(seen) | watcher::Event::InitApply(seen)) => {
-                if let Ok(seen) = &seen.unpack() {
-                    names.seen(seen);
-                    acls.topic(seen, false);
-                } else if let Some(seen) = &seen.outline() {
-                    names.seen(seen);
+            if let Delete(packed) = event
+                && let Some(topic) = packed.at_least_outline()
+            {
+                triggers.on_topic(&topic, true);
+                // Another object that names the same topic may manage it now.
+                for other in names.gone(&topic) {
+                    let _ = duplicate.unbounded_send(other);
                 }
             }
-            Ok(watcher::Event::Delete(gone)) => {
-                ctx.forget(Kind::Topic, gone.meta());
-                let Some(gone) = gone.at_least_outline() else {
-                    return;
-                };
-                acls.topic(&gone, true);
-                // Two objects about the same topic concern each other: when the older one goes, the
-                // other may act.
-                for (namespace, name) in names.gone(&gone) {
-                    let _ = rival.send(ObjectRef::new(&name).within(&namespace));
-                }
+            ready(true)
+        }));
+        self.reconciler(watch)
+    }
+
+    fn reconciler<C: Cached>(&self, watch: Watch<C>) -> Task {
+        let name = format!("{} controller", C::Kind::KIND);
+        self.controller(&name, ALL, watch, |object, ctx| {
+            reconcile(object, ctx).boxed()
+        })
+    }
+
+    fn controller<C: Cached>(
+        &self,
+        name: &str,
+        concurrency: u16,
+        watch: Watch<C>,
+        work: fn(Arc<C>, Arc<Context>) -> BoxFuture<'static, Reconciled>,
+    ) -> Task {
+        let (ctx, stop) = (Arc::clone(&self.ctx), self.stop.clone());
+        let events = watch.events.inspect_ok(move |event| {
+            if let Delete(object) = event {
+                forget::<C::Kind>(&ctx, object.meta());
             }
-            _ => {}
         });
-        let (writer, names) = (Arc::clone(&self.ctx), caches.topic_names.clone());
-        let referring = move |cluster: Option<(&str, &str)>| {
-            names
-                .of(cluster)
-                .iter()
-                .map(|(namespace, name)| ObjectRef::new(name).within(namespace))
-                .collect()
-        };
-        // There may be thousands of topics, each written twice.
-        let others = events
-            .applied_objects()
-            .try_filter(move |topic: &Topic| std::future::ready(!writer.is_echo(topic.meta())));
-        let controller = Controller::for_stream(others, watch.store)
-            .with_config(config())
-            .reconcile_on(self.clusters.dependents(referring))
-            .reconcile_on(self.acls.topics(caches.clone()))
-            .reconcile_on(rivals)
-            .graceful_shutdown_on(self.stopped())
+        let triggers = select_all(watch.triggers);
+        let controller = Controller::for_stream(events.applied_objects(), watch.store)
+            .with_config(Config::default().concurrency(concurrency))
+            .reconcile_on(triggers.map(|(ns, name)| ObjectRef::new(&name).within(&ns)))
+            .graceful_shutdown_on(async move { stop.requested().await })
             .run(
-                isolated(Kind::Topic, topic::reconcile),
-                topic::back_off,
+                move |object, ctx| isolate(object.clone(), ctx.clone(), work(object, ctx)).boxed(),
+                |object, error, ctx| {
+                    Action::requeue(back_off(&ctx, C::Kind::KIND, object.meta(), error))
+                },
                 Arc::clone(&self.ctx),
             );
+        let scope = self.scope.0.as_deref().unwrap_or("all namespaces");
+        let heartbeat = self.health.register(format!("{name} of {scope}"), SILENCE);
         drive(controller, heartbeat).boxed()
-    }
-
-    /// Of a kind whose objects refer to a cluster, and are woken by what was made for them.
-    /// `target`: the cluster of an object in this namespace.
-    fn referring<K, F>(
-        &self,
-        (kind, heartbeat): (Kind, Heartbeat),
-        (watch, woken): (Watch<DeserializeGuard<K>>, Woken<DeserializeGuard<K>>),
-        target: for<'a> fn(&'a K, &'a str) -> (&'a str, &'a str),
-        reconcile: fn(Arc<DeserializeGuard<K>>, Arc<Context>) -> F,
-    ) -> BoxFuture<'static, ()>
-    where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-        F: Future<Output = Result<Action, ReconcileError>> + Send + 'static,
-    {
-        let (ctx, all) = (Arc::clone(&self.ctx), watch.store.clone());
-        let events = watch.events.inspect(move |event| {
-            if let Ok(watcher::Event::Delete(gone)) = event {
-                ctx.forget(kind, gone.meta());
-            }
-        });
-        let referring = move |cluster: Option<(&str, &str)>| {
-            let refers = |object: &K| {
-                let own = object.meta().namespace.as_deref().unwrap_or_default();
-                cluster.is_none_or(|cluster| target(object, own) == cluster)
-            };
-            let found = all.state_filter(|object| object.0.as_ref().is_ok_and(refers));
-            found
-                .iter()
-                .map(|object| ObjectRef::from_obj(object.as_ref()))
-                .collect()
-        };
-        let back_off =
-            move |object: Arc<DeserializeGuard<K>>, error: &ReconcileError, ctx: Arc<Context>| {
-                Action::requeue(ctx.back_off(kind, object.meta(), error))
-            };
-        let controller = Controller::for_stream(events.applied_objects(), watch.store)
-            .with_config(config())
-            .reconcile_on(self.clusters.dependents(referring))
-            .reconcile_on(woken)
-            .graceful_shutdown_on(self.stopped())
-            .run(isolated(kind, reconcile), back_off, Arc::clone(&self.ctx));
-        drive(controller, heartbeat).boxed()
-    }
-
-    fn stopped(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        let stop = self.stop.clone();
-        async move { stop.requested().await }
     }
 }
 
-/// The clusters themselves that `changes` reports.
-fn changed(changes: &ClusterChanges, all: Store<Cluster>) -> Woken<Cluster> {
-    let find = move |cluster: Option<(&str, &str)>| match cluster {
-        Some((namespace, name)) => vec![ObjectRef::new(name).within(namespace)],
-        None => all
-            .state()
-            .iter()
-            .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
-            .collect(),
-    };
-    changes.dependents(find).boxed()
-}
-
-fn config() -> Config {
-    Config::default().concurrency(slots::ALL)
+/// Yields the changed clusters themselves.
+fn changed(changes: &Changes, all: Store<Cluster>) -> Trigger {
+    changes.subscribe(move |cluster| match cluster {
+        Some((namespace, name)) => vec![(namespace.to_owned(), name.to_owned())],
+        None => all.state().iter().map(|one| name_of(one.meta())).collect(),
+    })
 }
 
 /// Polls a controller and beats its heart: a loop that is not polled any more falls silent.

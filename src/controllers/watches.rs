@@ -4,174 +4,137 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use futures::stream::{BoxStream, select_all};
+use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt, TryStreamExt};
-use kube::core::NamespaceResourceScope;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource};
-use serde::de::DeserializeOwned;
 
-use super::triggers::{
-    AclChanges, Backup, Cluster, ClusterChanges, Connect, Owners, Restore, Topic, WokenOwners,
-};
+use super::triggers::{Triggers, owner};
 use crate::k8s::caches::lean::Lean;
 use crate::k8s::caches::progress::Progress;
-use crate::k8s::caches::shallow::{Each, Shallow};
+use crate::k8s::caches::shallow::Each;
 use crate::k8s::caches::{Cache, Caches};
+use crate::k8s::changes::{Name, Trigger};
+use crate::k8s::key::Namespaced;
 use crate::names;
+use crate::reconcile::{Cached, Reconciler};
 
 /// A namespace, or all of them.
 #[derive(Clone, Debug)]
 pub struct Scope(pub Option<String>);
 
-/// The watch of one of the custom resources.
-pub(super) struct Watch<K: Resource<DynamicType = ()> + Clone + 'static> {
-    pub(super) store: Store<K>,
-    pub(super) events: BoxStream<'static, watcher::Result<watcher::Event<K>>>,
+/// The watch of a custom resource.
+pub(super) struct Watch<C: Cached> {
+    pub(super) store: Store<C>,
+    pub(super) events: BoxStream<'static, watcher::Result<watcher::Event<C>>>,
+    /// Yields the objects to reconcile although they have not changed themselves.
+    pub(super) triggers: Vec<Trigger>,
 }
 
 /// The watches of one scope.
 pub(super) struct Watches {
-    pub(super) clusters: Watch<Cluster>,
-    pub(super) topics: Watch<Topic>,
-    pub(super) connects: Watch<Connect>,
-    pub(super) backups: Watch<Backup>,
-    pub(super) restores: Watch<Restore>,
-    /// The watches of objects that the operator made. They never end, and while they are polled,
-    /// each change wakes the object's owner.
-    pub(super) made: BoxStream<'static, ()>,
-    /// The owners that are woken.
-    pub(super) woken: WokenOwners,
+    client: Client,
+    namespace: Option<String>,
+    progress: Progress,
+    /// Yields the metadata of owned objects that change.
+    owned: SelectAll<BoxStream<'static, ObjectMeta>>,
+    /// The owner label of each kind, and the way to its controller.
+    owners: Vec<(&'static str, UnboundedSender<Name>)>,
 }
 
 impl Watches {
-    /// Opens the watches of a scope, which fill `caches`.
-    pub(super) fn open(
-        client: &Client,
-        scope: &Scope,
-        caches: &mut Caches,
-        (clusters, acls): (&ClusterChanges, &AclChanges),
-    ) -> Self {
-        let (owners, woken) = Owners::new();
-        let (clusters, acls) = (clusters.clone(), acls.clone());
-        let open = Opening {
+    /// Watches the kinds of objects that the operator creates.
+    pub(super) fn new(client: Client, scope: &Scope, caches: &mut Caches, on: &Triggers) -> Self {
+        let mut all = Self {
             client,
-            scope,
+            namespace: scope.0.clone(),
             progress: caches.progress.clone(),
-            owners,
+            owned: SelectAll::new(),
+            owners: Vec::new(),
         };
-        let made = [
-            open.made(&mut caches.stateful_sets, |_| {}),
-            open.made(&mut caches.services, |_| {}),
-            open.made(&mut caches.config_maps, move |map| acls.written(map)),
-            open.made(&mut caches.deployments, |_| {}),
-            open.made(&mut caches.jobs, |_| {}),
-            open.made(&mut caches.cron_jobs, |_| {}),
-            open.made(&mut caches.budgets, |_| {}),
-            open.made(&mut caches.policies, |_| {}),
-            open.made(&mut caches.ingresses, |_| {}),
-            open.made(&mut caches.claims, |_| {}),
-            open.made(&mut caches.pods, move |pod| clusters.pod(pod)),
-        ];
-        Self {
-            clusters: open.custom(&mut caches.clusters),
-            topics: open.custom(&mut caches.topics),
-            connects: open.custom(&mut caches.connects),
-            backups: open.custom(&mut caches.backups),
-            restores: open.custom(&mut caches.restores),
-            made: select_all(made).boxed(),
-            woken,
+        let (maps, pods) = (on.clone(), on.clone());
+        all.owned(&mut caches.stateful_sets, |_| {});
+        all.owned(&mut caches.services, |_| {});
+        all.owned(&mut caches.config_maps, move |map| maps.on_config_map(map));
+        all.owned(&mut caches.deployments, |_| {});
+        all.owned(&mut caches.jobs, |_| {});
+        all.owned(&mut caches.cron_jobs, |_| {});
+        all.owned(&mut caches.budgets, |_| {});
+        all.owned(&mut caches.policies, |_| {});
+        all.owned(&mut caches.ingresses, |_| {});
+        all.owned(&mut caches.claims, |_| {});
+        all.owned(&mut caches.pods, move |pod| pods.on_pod(pod));
+        all
+    }
+
+    /// Watches a custom resource. Each object is parsed by itself, because any may be malformed.
+    pub(super) fn custom<C: Cached>(&mut self, cache: &mut Cache<C>) -> Watch<C> {
+        let events = watcher(self.api::<Each<C>>(), watcher::Config::default()).map_ok(Each::of);
+        let (store, events) = self.fill(cache, events);
+        let mut triggers = Vec::new();
+        if let Some(label) = C::Kind::OWNER_LABEL {
+            let (sender, owners) = unbounded();
+            self.owners.push((label, sender));
+            triggers.push(owners.boxed());
+        }
+        Watch {
+            events: with_losses(store.clone(), events).boxed(),
+            store,
+            triggers,
         }
     }
-}
 
-struct Opening<'a> {
-    client: &'a Client,
-    scope: &'a Scope,
-    progress: Progress,
-    owners: Owners,
-}
+    /// Polls the watches of owned objects, and triggers their owners. It never returns.
+    pub(super) async fn run(mut self) {
+        while let Some(meta) = self.owned.next().await {
+            for (label, controller) in &self.owners {
+                if let Some(owner) = owner(&meta, label) {
+                    // It fails only after the controller has stopped.
+                    let _ = controller.unbounded_send(owner);
+                }
+            }
+        }
+    }
 
-impl Opening<'_> {
-    fn api<K>(&self) -> Api<K>
+    fn owned<K>(&mut self, cache: &mut Cache<K>, on_change: impl Fn(&K) + Send + 'static)
     where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+        K: Namespaced + Lean + Send + Sync + 'static,
     {
-        match &self.scope.0 {
+        let (key, value) = names::MANAGED_BY;
+        let config = watcher::Config::default().labels(&format!("{key}={value}"));
+        let (_, events) = self.fill(cache, watcher(self.api(), config).modify(K::lean));
+        let changes = events.touched_objects().filter_map(move |object| {
+            let object = object.ok().inspect(&on_change);
+            std::future::ready(object.map(|mut object| std::mem::take(object.meta_mut())))
+        });
+        self.owned.push(changes.boxed());
+    }
+
+    /// Adds a store to the cache. The returned stream yields each event once the store has it.
+    fn fill<K: Namespaced + Send + Sync>(
+        &self,
+        cache: &mut Cache<K>,
+        events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
+    ) -> (
+        Store<K>,
+        BoxStream<'static, watcher::Result<watcher::Event<K>>>,
+    ) {
+        let (reader, writer) = store();
+        cache.add(self.namespace.clone(), reader.clone());
+        let events = events.default_backoff().reflect(writer);
+        let progress = self.progress.one_more(&self.namespace);
+        (reader, events.inspect(progress).boxed())
+    }
+
+    fn api<K: Namespaced>(&self) -> Api<K> {
+        match &self.namespace {
             Some(namespace) => Api::namespaced(self.client.clone(), namespace),
             None => Api::all(self.client.clone()),
         }
     }
-
-    /// Watches one of the custom resources. What people write may be anything, so each object is
-    /// read by itself.
-    fn custom<K>(&self, cache: &mut Cache<K>) -> Watch<K>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + Debug
-            + From<Shallow>
-            + Send
-            + Sync
-            + 'static,
-    {
-        let events = watcher(self.api::<Each<K>>(), watcher::Config::default()).map_ok(Each::of);
-        let (store, events) = fill(events, self.progress.one_more(&self.scope.0));
-        cache.add(self.scope.0.clone(), store.clone());
-        Watch {
-            store: store.clone(),
-            events: with_losses(store, events).boxed(),
-        }
-    }
-
-    /// Watches objects that the operator made, by their label. A change wakes the owner; `also` is
-    /// told of it as well.
-    fn made<K>(
-        &self,
-        cache: &mut Cache<K>,
-        also: impl Fn(&K) + Send + 'static,
-    ) -> BoxStream<'static, ()>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Lean
-            + Send
-            + Sync
-            + 'static,
-    {
-        let (key, value) = names::MANAGED_BY;
-        let config = watcher::Config::default().labels(&format!("{key}={value}"));
-        let events = watcher(self.api::<K>(), config).modify(K::lean);
-        let (store, events) = fill(events, self.progress.one_more(&self.scope.0));
-        cache.add(self.scope.0.clone(), store);
-        let owners = self.owners.clone();
-        let tell = move |change: Result<K, watcher::Error>| {
-            if let Ok(object) = change {
-                also(&object);
-                owners.wake(&object);
-            }
-        };
-        events.touched_objects().map(tell).boxed()
-    }
-}
-
-/// Fills a cache. `told` hears of everything that the watch brings, when it stands in the cache.
-fn fill<K>(
-    events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send,
-    told: impl FnMut(&watcher::Result<watcher::Event<K>>) + Send,
-) -> (
-    Store<K>,
-    impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send,
-)
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
-{
-    let (reader, writer) = store();
-    let events = events.default_backoff().reflect(writer);
-    (reader, events.inspect(told))
 }
 
 /// Tells of what was deleted while the watch was down as of any other deletion: a new listing only

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::Resource;
+use rivven_fsm::Decision;
 use rivven_fsm::cluster::Presence;
 use serde_json::Value;
 
@@ -111,4 +113,12 @@ pub(crate) fn of_job(desired: Option<&Value>, live: Option<&Value>, uid: &str) -
         }
         other => other,
     })
+}
+
+/// Reconciles again while a Job runs, because no watch reports its progress.
+pub(crate) fn poll_progress<S>(decision: Decision<S>, is_running: bool) -> Decision<S> {
+    if is_running {
+        return decision.look_again_in(Duration::from_secs(10));
+    }
+    decision
 }

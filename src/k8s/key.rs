@@ -1,6 +1,11 @@
 //! Namespace, name and uid of an object as one value, so that none of them is passed for another.
 
+use std::fmt::Debug;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource;
+use kube::core::NamespaceResourceScope;
+use serde::de::DeserializeOwned;
 
 use super::read_cache::Key;
 use crate::api::{RivvenCluster, RivvenConnect};
@@ -60,4 +65,18 @@ impl<'a> ConnectKey<'a> {
 /// Namespace, name and uid.
 pub(crate) fn identity(meta: &ObjectMeta) -> [&str; 3] {
     [&meta.namespace, &meta.name, &meta.uid].map(|part| part.as_deref().unwrap_or_default())
+}
+
+/// A namespaced kind that can be read from the API server.
+pub(crate) trait Namespaced:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned
+{
+}
+
+impl<K> Namespaced for K where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned
+{
 }

@@ -1,6 +1,7 @@
 //! Reads, compares and writes Kubernetes objects. This module has no logic of a particular kind.
 
 pub mod caches;
+pub(crate) mod changes;
 pub mod compare;
 pub(crate) mod error;
 pub(crate) mod explain;

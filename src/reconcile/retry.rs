@@ -16,7 +16,7 @@ const MIN_DELAY: Duration = Duration::from_millis(500);
 const MAX_DELAY: Duration = Duration::from_mins(1);
 
 /// Counts a failure, and returns the delay before the retry.
-pub(crate) fn next_delay(memory: &Memory, uid: &str) -> Duration {
+pub(super) fn next_delay(memory: &Memory, uid: &str) -> Duration {
     let policy = ExponentialBuilder::new()
         .with_min_delay(MIN_DELAY)
         .with_max_delay(MAX_DELAY)
@@ -33,12 +33,12 @@ pub(crate) fn next_delay(memory: &Memory, uid: &str) -> Duration {
 }
 
 /// Forgets the failures of an object after a success.
-pub(crate) fn reset(memory: &Memory, uid: &str) {
+pub(super) fn reset(memory: &Memory, uid: &str) {
     memory.get(uid, |state| state.backoff.take());
     memory.get(uid, |state| state.failed_step.take());
 }
 
-pub(crate) fn record_failure<S: Debug>(
+pub(super) fn record_failure<S: Debug>(
     memory: &Memory,
     uid: &str,
     decision: &Decision<S>,
@@ -55,7 +55,7 @@ pub(crate) fn record_failure<S: Debug>(
 }
 
 /// A step that failed when the same decision was last executed.
-pub(crate) struct Retry {
+pub(super) struct Retry {
     /// Its index in the decision.
     pub step: usize,
     pub error: String,
@@ -63,7 +63,7 @@ pub(crate) struct Retry {
     pub wait: Duration,
 }
 
-pub(crate) fn pending<S: Debug>(memory: &Memory, uid: &str, of: &Decision<S>) -> Option<Retry> {
+pub(super) fn pending<S: Debug>(memory: &Memory, uid: &str, of: &Decision<S>) -> Option<Retry> {
     let failed = memory.get(uid, |state| state.failed_step.clone())?;
     (failed.decision == fingerprint(of)).then(|| Retry {
         step: failed.index,

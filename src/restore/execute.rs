@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::observe::RestoreView;
 use crate::api::RivvenRestore;
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
@@ -18,7 +18,7 @@ pub(crate) async fn restore_step(
     restore: &mut RivvenRestore,
     view: &RestoreView,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     match step {
         Step::Note(_) | Step::Apply => executor.may_write()?,
         Step::Delete { .. } => executor.may_act().await?,

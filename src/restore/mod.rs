@@ -1,6 +1,68 @@
-//! RivvenRestore.
+//! Reconciles a `RivvenRestore`, which writes a backup into a running cluster.
 
 pub(crate) mod execute;
 pub(crate) mod observe;
 pub(crate) mod render;
 pub(crate) mod status;
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::restore::{Step, decide};
+use rivven_fsm::{Decision, Kind};
+
+use self::execute::restore_step;
+use self::observe::{RestoreView, observe_restore};
+use crate::api::{Phase, RivvenRestore};
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::poll_progress;
+use crate::k8s::write::error::StepResult;
+use crate::names;
+use crate::reconcile::{Context, Pass, Reconciler};
+use crate::shared::archive::{Risks, find_risks};
+
+pub(crate) struct Observed {
+    view: RestoreView,
+    risks: Risks,
+}
+
+impl Reconciler for RivvenRestore {
+    const KIND: Kind = Kind::Restore;
+    const OWNER_LABEL: Option<&str> = Some(names::RESTORE);
+    type Observed = Observed;
+    type Step = Step;
+
+    fn cluster(&self) -> Option<(&str, &str)> {
+        let namespace = self.metadata.namespace.as_deref()?;
+        Some((namespace, &self.spec.cluster_ref.name))
+    }
+
+    fn phase(status: &Self::Status) -> Option<Phase> {
+        status.phase
+    }
+
+    async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
+        let (observer, spec) = (&ctx.observer, &self.spec);
+        let view = observe_restore(observer, self, ctx.now()).await?;
+        let risks = find_risks(observer, self, &spec.inherited_metadata, &spec.source);
+        Ok(Observed { view, risks })
+    }
+
+    fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
+        let seen = &observed.view.observation;
+        let decision = observed.risks.report(decide(seen, now));
+        poll_progress(decision, seen.running.is_some())
+    }
+
+    fn new_status(
+        &self,
+        observed: &Observed,
+        decision: &Decision<Step>,
+        now: DateTime<Utc>,
+    ) -> Self::Status {
+        let view = &observed.view;
+        status::build(self, &view.observation, view.progress, decision, now)
+    }
+
+    async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {
+        restore_step(&ctx.executor, self, &observed.view, step).await
+    }
+}

@@ -9,7 +9,7 @@ use crate::k8s::remembered;
 use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
 
 /// The status of a restore into a running cluster.
-pub fn restore(
+pub fn build(
     object: &RivvenRestore,
     seen: &restore::Observation,
     progress: Option<u8>,

@@ -24,7 +24,7 @@ use self::observe::{
 };
 use crate::api::RivvenCluster;
 use crate::k8s::write::error::StepError;
-use crate::reconcile::context::{Context, ReconcileError};
+use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary;
 
 /// How many pages of a cluster are read before what expired is deleted, and others have their turn.
@@ -35,7 +35,7 @@ const WRITABLE_FOR: Duration = Duration::from_secs(1);
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
     ctx: Arc<Context>,
-) -> Result<Action, ReconcileError> {
+) -> Reconciled {
     ctx.observer.caches().synced(object.meta()).await;
     let Ok(cluster) = &object.0 else {
         return Ok(Action::await_change());

@@ -2,8 +2,11 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
+use rivven_fsm::Decision;
 use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::warning::Warning;
 
+use crate::api::InheritedMetadata;
 use crate::api::backup::Destination;
 use crate::k8s::error::ObserveError;
 use crate::k8s::read_cache::Key;
@@ -65,14 +68,32 @@ async fn secret_exists(
         .is_some())
 }
 
-/// Says so if the archive is on the volume of a broker.
-pub(crate) fn archive_on_broker_volume(
+/// The risks of a backup or restore that runs anyway, because earlier releases accepted it.
+pub(crate) struct Risks {
+    not_allowed: Vec<String>,
+    on_broker_volume: Option<String>,
+}
+
+pub(crate) fn find_risks(
     observer: &Observer,
-    namespace: &str,
+    object: &impl ResourceExt,
+    inherited: &InheritedMetadata,
     archive: &Destination,
-) -> Option<String> {
-    let name = archive.claim_name.as_ref()?;
-    let claim = observer.caches.claims.get(namespace, name)?;
-    let is_a_brokers = claim.labels().contains_key(names::CLUSTER_UID);
-    is_a_brokers.then(|| format!("claimName: {name} is the volume of a broker"))
+) -> Risks {
+    let on_broker_volume = archive.claim_name.as_ref().and_then(|name| {
+        let claim = observer.caches.claims.get(&object.namespace()?, name)?;
+        claim.labels().get(names::CLUSTER_UID)?;
+        Some(format!("claimName: {name} is the volume of a broker"))
+    });
+    Risks {
+        not_allowed: observer.allowed.refused_of_jobs(inherited),
+        on_broker_volume,
+    }
+}
+
+impl Risks {
+    pub(crate) fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
+        let decision = Warning::NOT_ALLOWED.report(decision, &self.not_allowed);
+        Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, self.on_broker_volume.as_slice())
+    }
 }

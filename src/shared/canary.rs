@@ -12,13 +12,14 @@ use super::credentials::running_credentials;
 use crate::api::RivvenCluster;
 use crate::api::backup::LocalClusterRef;
 use crate::broker::CanaryTopic;
+use crate::k8s::changes::name_of;
 use crate::k8s::key::ClusterKey;
 use crate::k8s::pod;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::names;
 use crate::observer::Observer;
-use crate::reconcile::context::Context;
+use crate::reconcile::Context;
 
 /// The annotation [`names::CANARY`].
 #[derive(Serialize, Deserialize)]
@@ -125,7 +126,7 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     let before = topic.find().await;
     let written = write_canary(&ctx.executor, &topic).await;
     if topic.find().await != before {
-        ctx.canaries.wake(&cluster.metadata);
+        ctx.canaries.send(name_of(&cluster.metadata));
     }
     written
 }

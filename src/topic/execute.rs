@@ -10,7 +10,7 @@ use super::observe::TopicView;
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Brokers};
 use crate::k8s::remembered;
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
@@ -21,7 +21,7 @@ pub(crate) async fn topic_step(
     view: &TopicView,
     brokers: &Brokers,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     match step {
         Step::Claim { .. } => executor.may_write()?,
         _ => executor.may_act().await?,

@@ -10,7 +10,7 @@ use crate::k8s::remembered;
 use crate::k8s::write::status::{conditions, kubernetes_time};
 
 /// The status of a topic.
-pub fn topic(
+pub fn build(
     object: &RivvenTopic,
     seen: &topic::Observation,
     decision: &Decision<topic::Step>,

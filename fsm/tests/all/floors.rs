@@ -107,6 +107,7 @@ const FLOORS: &[&str] = &[
     "retention/schedule",
     "retention/samples",
     "retention",
+    "execution",
     "lib",
 ];
 

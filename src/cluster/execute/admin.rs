@@ -4,16 +4,12 @@ use rivven_fsm::cluster::{Leadership, Step, members};
 
 use crate::broker::{self, BrokerAddress, Brokers, Member, Token};
 use crate::cluster::observe::ClusterView;
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::names;
 
 /// Tells one broker of all. If the cluster was formed meanwhile, the broker refuses, and the next
 /// reconcile sees it.
-pub(super) async fn bootstrap(
-    view: &ClusterView,
-    brokers: &Brokers,
-    founder: u32,
-) -> Result<String, StepError> {
+pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u32) -> StepResult {
     let (Some((_, address)), Some(token)) = (view.members.get(founder as usize), &view.token)
     else {
         return Err(StepError::Internal(
@@ -37,7 +33,7 @@ pub(super) async fn at_leader(
     view: &ClusterView,
     brokers: &Brokers,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     let member = |ordinal: u32| view.members.get(ordinal as usize);
     let (Some((_, leader)), Some(token)) = (
         members::leader(&view.observation).and_then(member),

@@ -9,7 +9,7 @@ use crate::api::RivvenCluster;
 use crate::broker::{Brokers, CanaryTopic};
 use crate::cluster::observe::ClusterView;
 use crate::k8s::pod;
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 use crate::shared::canary::{Annotation, recorded};
@@ -20,7 +20,7 @@ pub(super) async fn create_canary(
     view: &ClusterView,
     brokers: &Brokers,
     container: &str,
-) -> Result<String, StepError> {
+) -> StepResult {
     let Some((_, address)) = view.members.first() else {
         return Err(StepError::Internal("the cluster has no broker".to_owned()));
     };
@@ -53,7 +53,7 @@ pub(crate) async fn record_canary(
     executor: &Executor,
     cluster: &mut RivvenCluster,
     state: &State,
-) -> Result<String, StepError> {
+) -> StepResult {
     executor.may_write()?;
     let annotation = json!(Annotation {
         cluster: cluster.uid(),

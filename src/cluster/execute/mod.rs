@@ -24,7 +24,7 @@ use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::pod::APPLICATION;
 use crate::k8s::write::apply::{self, random_hex};
-use crate::k8s::write::error::StepError;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
@@ -35,7 +35,7 @@ pub(crate) async fn cluster_step(
     view: &ClusterView,
     brokers: &Brokers,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     match step {
         Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             executor.may_write()?
@@ -63,7 +63,7 @@ async fn run_step(
     view: &ClusterView,
     brokers: &Brokers,
     step: &Step,
-) -> Result<String, StepError> {
+) -> StepResult {
     let namespace = cluster.namespace().unwrap_or_default();
     let name = cluster.name_any();
     match step {
@@ -308,7 +308,7 @@ async fn halt_rollout(
     view: &ClusterView,
     (broker, revision): (u32, &str),
     why: &str,
-) -> Result<String, StepError> {
+) -> StepResult {
     let halt = Halt {
         template: view.template.clone(),
         revision: revision.to_owned(),
@@ -332,11 +332,7 @@ async fn halt_rollout(
     Ok(halt.message)
 }
 
-async fn apply_object(
-    executor: &Executor,
-    view: &ClusterView,
-    object: Object,
-) -> Result<String, StepError> {
+async fn apply_object(executor: &Executor, view: &ClusterView, object: Object) -> StepResult {
     let secret = match object {
         Object::AuthSecret => Some(keys(view)?),
         _ => None,
@@ -373,10 +369,12 @@ fn keys(view: &ClusterView) -> Result<Value, StepError> {
     Ok(keys)
 }
 
-pub(crate) type Outcome = Result<String, StepError>;
-
 /// Remembers what became of a step of a cluster.
-pub(super) fn remember_outcome(executor: &Executor, step: &Step, outcome: Outcome) -> Outcome {
+pub(super) fn remember_outcome(
+    executor: &Executor,
+    step: &Step,
+    outcome: StepResult,
+) -> StepResult {
     match (step, outcome) {
         // A volume that may not grow holds only its own growth up.
         (ExpandVolume { uid, bytes, .. } | TryExpansion { uid, bytes, .. }, Err(error))

@@ -6,7 +6,7 @@ use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
-use super::error::StepError;
+use super::error::{StepError, StepResult};
 use super::executor::Executor;
 use crate::k8s::merge::{merged, stamped};
 use crate::k8s::{compare, written};
@@ -44,7 +44,7 @@ impl Executor {
         desired: Option<&Value>,
         live: Option<&Value>,
         secret: Option<Value>,
-    ) -> Result<String, StepError> {
+    ) -> StepResult {
         let Some(desired) = desired else {
             return Err(StepError::Internal(
                 "the object was not rendered".to_owned(),

@@ -2,6 +2,9 @@
 
 use crate::errors::in_words;
 
+/// A successful step returns the message of its Event.
+pub(crate) type StepResult = Result<String, StepError>;
+
 /// A step's failure.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
@@ -68,6 +71,10 @@ impl From<crate::broker::Error> for StepError {
 }
 
 impl StepError {
+    pub(crate) const fn is_remembered_rejection(&self) -> bool {
+        matches!(self, Self::Noted(_))
+    }
+
     /// Whether the API server or the broker understood the request and will not do it: a rule, a
     /// quota, a missing right.
     pub fn is_refusal(&self) -> bool {

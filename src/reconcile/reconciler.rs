@@ -1,0 +1,111 @@
+//! The trait that a kind implements to be reconciled.
+
+use chrono::{DateTime, Utc};
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::core::DeserializeGuard;
+use kube::core::object::HasStatus;
+use rivven_fsm::{Decision, Kind, Phase, StepRules};
+use serde::Serialize;
+
+use super::context::Context;
+use crate::k8s::caches::packed::Packed;
+use crate::k8s::caches::shallow::Shallow;
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::{Namespaced, identity};
+use crate::k8s::read::Reading;
+use crate::k8s::write::error::StepResult;
+use crate::observer::Observer;
+
+/// The input of one observation, besides the object.
+#[derive(Clone, Copy)]
+pub(crate) struct Pass {
+    pub reading: Reading,
+    /// The phase in the status, or a transient one that the object has entered since.
+    pub phase: Option<Phase>,
+}
+
+/// The methods are in the order in which the loop calls them.
+pub(crate) trait Reconciler:
+    Namespaced + HasStatus<Status: Default + Serialize + Send + Sync> + Send + Sync + 'static
+{
+    const KIND: Kind;
+    /// The label whose value names the object on the objects that it owns.
+    const OWNER_LABEL: Option<&str>;
+    type Observed: Send + Sync;
+    type Step: StepRules + Send + Sync;
+
+    /// Returns the namespace and name of the cluster whose changes trigger a reconcile.
+    fn cluster(&self) -> Option<(&str, &str)> {
+        None
+    }
+
+    fn phase(status: &Self::Status) -> Option<crate::api::Phase>;
+
+    fn observe(
+        &self,
+        ctx: &Context,
+        pass: Pass,
+    ) -> impl Future<Output = Result<Self::Observed, ObserveError>> + Send;
+
+    fn decide(&self, observed: &Self::Observed, now: DateTime<Utc>) -> Decision<Self::Step>;
+
+    fn new_status(
+        &self,
+        observed: &Self::Observed,
+        decision: &Decision<Self::Step>,
+        now: DateTime<Utc>,
+    ) -> Self::Status;
+
+    /// Sets the metrics of this kind, after the status was written.
+    fn export_metrics(&self, _ctx: &Context, _observed: &Self::Observed) {}
+
+    /// Returns the object on which similar Events of many objects are combined.
+    fn event_group(_observed: &Self::Observed) -> Option<&ObjectReference> {
+        None
+    }
+
+    /// Runs a step. If that writes to the object, it updates the metadata of `self`.
+    fn execute(
+        &mut self,
+        ctx: &Context,
+        observed: &Self::Observed,
+        step: &Self::Step,
+    ) -> impl Future<Output = StepResult> + Send;
+
+    /// Drops the connections and credentials of a deleted object.
+    fn forget(_observer: &Observer, _meta: &ObjectMeta) {}
+}
+
+/// A custom resource as its cache stores it.
+pub(crate) trait Cached: Namespaced + From<Shallow> + Send + Sync + 'static {
+    type Kind: Reconciler;
+
+    /// Returns the object, or the reason why it is malformed.
+    fn parse(&self) -> Result<Self::Kind, String>;
+}
+
+impl<K: Reconciler> Cached for DeserializeGuard<K> {
+    type Kind = K;
+
+    fn parse(&self) -> Result<K, String> {
+        self.0.clone().map_err(|invalid| invalid.error)
+    }
+}
+
+impl<K: Reconciler> Cached for Packed<K> {
+    type Kind = K;
+
+    fn parse(&self) -> Result<K, String> {
+        self.unpack()
+    }
+}
+
+/// Forgets an object that was deleted, or whose reconcile panicked.
+pub(crate) fn forget<K: Reconciler>(ctx: &Context, meta: &ObjectMeta) {
+    let [namespace, name, uid] = identity(meta);
+    ctx.metrics.forget(K::KIND, namespace, name);
+    ctx.observer.memory.remove(uid);
+    ctx.observer.read_cache.remove_owned(uid);
+    K::forget(&ctx.observer, meta);
+}

@@ -1,0 +1,183 @@
+//! Reports decisions and steps in the status, in Events, in metrics and in the log.
+
+use std::time::Instant;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_fsm::warning::Warning;
+use rivven_fsm::{
+    Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason, StepRules,
+};
+use serde::Serialize;
+use serde_json::json;
+use tracing::{error, info, warn};
+
+use super::context::Context;
+use super::reconciler::Reconciler;
+use crate::k8s::key::identity;
+use crate::k8s::malformed::RecordedStatus;
+use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::executor::Executor;
+use crate::k8s::write::status;
+use crate::process::metrics::{Metrics, StepOutcome};
+
+/// Writes the status if it has changed. `from` is the phase before the decision.
+pub(super) async fn decision<K: Reconciler>(
+    ctx: &Context,
+    object: &mut K,
+    observed: &K::Observed,
+    from: Option<Phase>,
+    decision: &Decision<K::Step>,
+) -> Result<(), StepError> {
+    let (executor, empty) = (&ctx.executor, K::Status::default());
+    let status = object.new_status(observed, decision, ctx.now());
+    let (before, began) = (object.status().unwrap_or(&empty), Instant::now());
+    let written = executor
+        .write_status::<K>(object.meta(), before, &status)
+        .await?;
+    let before = object.status_mut().replace(status);
+    let [namespace, name, _] = identity(object.meta());
+    ctx.metrics.object(K::KIND, namespace, name, decision);
+    object.export_metrics(ctx, observed);
+    let Some(written) = written else {
+        return Ok(());
+    };
+    ctx.turns.wrote_within(K::KIND, began.elapsed());
+    ctx.record_write(&written);
+    *object.meta_mut() = written;
+
+    let new = |kind| {
+        decision
+            .condition(kind)
+            .filter(|c| !has_condition(&before, c))
+    };
+    for warning in Warning::ALL {
+        if let Some(warning) = new(warning.condition) {
+            warning_event(executor, object, warning).await;
+        }
+    }
+    let name = log_name(K::KIND, object.meta());
+    if count_transition(&ctx.metrics, K::KIND, from, decision) {
+        info!(
+            object = %name,
+            outcome = %format_args!("{} -> {}: {}", from.map_or("new", Phase::as_str), decision.phase, decision.message),
+            reason = %decision.reason,
+        );
+        executor
+            .tell_transition(object, K::event_group(observed), from, decision)
+            .await;
+    } else if let Some(refusal) = new(ConditionType::SpecAccepted)
+        && refusal.status == ConditionStatus::False
+        // Every upgrade passes through the check of its image.
+        && refusal.reason != Reason::CheckingImage
+    {
+        // A running object stays Ready when a change is refused, so no transition reports it.
+        info!(object = %name, outcome = %refusal.message, reason = %refusal.reason);
+        warning_event(executor, object, refusal).await;
+    }
+    Ok(())
+}
+
+async fn warning_event(executor: &Executor, object: &impl Reconciler, about: &Condition) {
+    let (action, note) = (about.kind.as_str(), about.message.clone());
+    executor
+        .tell_warning(object, action, about.reason, note)
+        .await;
+}
+
+fn has_condition(status: &impl Serialize, condition: &Condition) -> bool {
+    let status = json!(status);
+    let mut all = status["conditions"].as_array().into_iter().flatten();
+    all.any(|c| c["type"] == condition.kind.as_str() && c["message"] == condition.message)
+}
+
+/// Returns whether the decision changes the phase.
+pub(super) fn count_transition<S>(
+    metrics: &Metrics,
+    kind: Kind,
+    from: Option<Phase>,
+    decision: &Decision<S>,
+) -> bool {
+    if let Some(refused) = &decision.illegal_transition {
+        error!(%refused, "a change of phase outside the table was refused");
+        metrics.illegal_transition(refused);
+    }
+    let changes = from != Some(decision.phase);
+    if changes {
+        metrics.transition(kind, from, decision.phase);
+    }
+    changes
+}
+
+pub(super) async fn step<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    observed: &K::Observed,
+    step: &K::Step,
+    result: &StepResult,
+) {
+    let (name, label) = (log_name(K::KIND, object.meta()), step.label());
+    let (outcome, event) = match result {
+        Ok(_) if !step.reports_success() => (StepOutcome::Done, None),
+        Ok(note) => {
+            info!(object = %name, step = %label, outcome = %note);
+            (StepOutcome::Done, Some(Ok(note.clone())))
+        }
+        // The next status reports it.
+        Err(error) if error.is_remembered_rejection() => (StepOutcome::Failed, None),
+        Err(error) if error.is_fault() => {
+            warn!(object = %name, step = %label, outcome = %format_args!("failed: {error}"));
+            (StepOutcome::Failed, Some(Err(error.to_string())))
+        }
+        Err(error) => {
+            info!(object = %name, step = %label, outcome = %format_args!("decided anew: {error}"));
+            (StepOutcome::Moved, None)
+        }
+    };
+    ctx.metrics.step(K::KIND, label, outcome);
+    if let Some(event) = event {
+        let group = K::event_group(observed);
+        ctx.executor.tell_step(object, group, label, event).await;
+    }
+}
+
+/// Reports an object that cannot be parsed on the object itself.
+pub(super) async fn malformed<K: Reconciler>(
+    ctx: &Context,
+    meta: &ObjectMeta,
+    before: &RecordedStatus,
+    message: &str,
+) -> Result<Decision<()>, StepError> {
+    let decision = Decision::malformed(K::KIND, before.phase, message);
+    if untyped::<K>(ctx, meta, before, &decision).await? {
+        warn!(object = %log_name(K::KIND, meta), outcome = %format_args!("malformed: {}", decision.message));
+    }
+    Ok(decision)
+}
+
+/// Writes phase, reason, message and conditions, and keeps the rest of the status. Returns whether
+/// that changed it.
+pub(super) async fn untyped<K: Reconciler>(
+    ctx: &Context,
+    meta: &ObjectMeta,
+    before: &RecordedStatus,
+    decision: &Decision<()>,
+) -> Result<bool, StepError> {
+    let (mut after, now) = (before.raw.clone(), status::kubernetes_time(ctx.now()));
+    let conditions = status::conditions(decision, &before.conditions, meta.generation, &now);
+    after["phase"] = json!(decision.phase.as_str());
+    after["reason"] = json!(decision.reason.as_str());
+    after["message"] = json!(decision.message);
+    after["observedGeneration"] = json!(meta.generation);
+    after["conditions"] = json!(conditions);
+    let write = ctx.executor.write_status::<K>(meta, &before.raw, &after);
+    let written = write.await?.inspect(|written| ctx.record_write(written));
+    let [namespace, name, _] = identity(meta);
+    ctx.metrics.object(K::KIND, namespace, name, decision);
+    Ok(written.is_some())
+}
+
+/// Returns a name such as `RivvenCluster default/quickstart`.
+pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
+    let [namespace, name, _] = identity(meta);
+    format!("{kind} {namespace}/{name}")
+}

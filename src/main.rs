@@ -210,10 +210,10 @@ async fn operate(
         let home = std::fs::read_to_string(NAMESPACE).ok();
         move |caches| {
             let observer = Observer::new(client, caches, brokers, domain)
-                .asking(kubelets)
-                .allowing(allowed)
-                .backing_up_by(image.as_deref())
-                .living_in(home.as_deref().map(str::trim));
+                .with_kubelets(kubelets)
+                .with_allowed(allowed)
+                .with_backup_image(image.as_deref())
+                .with_namespace(home.as_deref().map(str::trim));
             Context::new(observer, executor, metrics, resync)
                 .injecting_panics(std::env::var_os("RIVVEN_TEST_PANICS").is_some())
         }

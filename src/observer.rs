@@ -1,5 +1,4 @@
-//! Turns watch caches and answers of brokers into the plain observations that decisions are made
-//! from. Reads only.
+//! The sources that observations are made from.
 
 use std::sync::Arc;
 
@@ -10,101 +9,104 @@ use crate::broker::Brokers;
 use crate::k8s::caches::Caches;
 use crate::k8s::kubelets::Kubelets;
 use crate::k8s::permits::Permits;
-use crate::k8s::read_cache;
+use crate::k8s::read::Reader;
+use crate::k8s::read_cache::ReadCache;
 use crate::memory::Memory;
 
-/// Reads Kubernetes and the brokers. Clones share what they remember.
+/// The sources of all observations. Functions that need at most two of its fields take those
+/// instead. Clones share their state.
 #[derive(Clone)]
 pub struct Observer {
-    pub(crate) client: Client,
     pub(crate) caches: Caches,
+    pub(crate) reader: Reader,
     pub(crate) brokers: Brokers,
-    pub(crate) domain: String,
-    pub(crate) read_cache: read_cache::ReadCache,
-    /// For connects that read a Secret, hold large Secrets, or match many patterns.
-    pub(crate) secret_reads: Arc<Permits>,
-    pub(crate) large_secrets: Arc<Permits>,
-    pub(crate) matching: Arc<Permits>,
-    pub(crate) memory: Memory,
-    pub(crate) trusts: bool,
     pub(crate) kubelets: Option<Kubelets>,
-    pub(crate) allowed: Arc<Allowed>,
-    pub(crate) home: Option<Arc<str>>,
-    pub(crate) backup_image: Option<Arc<str>>,
+    pub(crate) memory: Memory,
+    pub(crate) settings: Settings,
+    pub(crate) limits: Arc<Limits>,
+}
+
+/// The settings of this installation.
+#[derive(Clone, Default)]
+pub(crate) struct Settings {
+    pub domain: String,
+    pub allowed: Allowed,
+    pub namespace: Option<Arc<str>>,
+    pub backup_image: Option<Arc<str>>,
+}
+
+/// Limits the work that takes much memory or processor time.
+pub(crate) struct Limits {
+    pub secret_reads: Permits,
+    pub large_secrets: Permits,
+    pub matching: Permits,
+    /// Retention reads records in pages of up to 20 MiB.
+    pub record_reads: Permits,
 }
 
 impl Observer {
-    /// An observer over `caches` and `brokers`. `domain` is the DNS domain of the Kubernetes
-    /// cluster.
+    /// Creates an observer. `domain` is the DNS domain of the Kubernetes cluster.
     pub fn new(client: Client, caches: Caches, brokers: Brokers, domain: String) -> Self {
         Self {
-            client,
             caches,
+            reader: Reader {
+                client,
+                cache: ReadCache::default(),
+                plan_only: false,
+            },
             brokers,
-            domain,
-            read_cache: read_cache::ReadCache::default(),
-            secret_reads: Arc::new(Permits::new(4)),
-            large_secrets: Arc::new(Permits::new(2)),
-            matching: Arc::new(Permits::new(1)),
-            memory: Memory::default(),
-            trusts: false,
             kubelets: None,
-            allowed: Arc::default(),
-            home: None,
-            backup_image: None,
+            memory: Memory::default(),
+            settings: Settings {
+                domain,
+                ..Settings::default()
+            },
+            limits: Arc::new(Limits {
+                secret_reads: Permits::new(4),
+                large_secrets: Permits::new(2),
+                matching: Permits::new(1),
+                record_reads: Permits::new(2),
+            }),
         }
     }
 
-    /// The same for a program that only plans. No Secret is read: those that a spec names are taken
-    /// to exist and to be usable, and the operator's own Secret to be as the operator left it.
+    /// Reads no Secrets, for a program that only plans. Those that a spec names are assumed to be
+    /// usable, and the operator's own to be as the operator left it.
     #[must_use]
-    pub fn trusting(self) -> Self {
-        Self {
-            trusts: true,
-            ..self
-        }
+    pub fn plan_only(mut self) -> Self {
+        self.reader.plan_only = true;
+        self
     }
 
-    /// The same, where specs may not ask for everything.
+    /// Restricts what specs may ask for.
     #[must_use]
-    pub fn allowing(self, allowed: Allowed) -> Self {
-        Self {
-            allowed: Arc::new(allowed),
-            ..self
-        }
+    pub fn with_allowed(mut self, allowed: Allowed) -> Self {
+        self.settings.allowed = allowed;
+        self
     }
 
-    /// The same, where the operator runs in a pod of this namespace.
+    /// Sets the namespace of the operator's pod.
     #[must_use]
-    pub fn living_in(self, namespace: Option<&str>) -> Self {
-        Self {
-            home: namespace.map(Arc::from),
-            ..self
-        }
+    pub fn with_namespace(mut self, namespace: Option<&str>) -> Self {
+        self.settings.namespace = namespace.map(Arc::from);
+        self
     }
 
-    /// The same, where backups are made by this image; without one, none are.
+    /// Sets the image of backups and restores. Without one, none run.
     #[must_use]
-    pub fn backing_up_by(self, image: Option<&str>) -> Self {
-        Self {
-            backup_image: image.map(Arc::from),
-            ..self
-        }
+    pub fn with_backup_image(mut self, image: Option<&str>) -> Self {
+        self.settings.backup_image = image.map(Arc::from);
+        self
     }
 
-    /// The same, with kubelets that tell how full volumes are.
+    /// Reads the usage of volumes from the kubelets.
     #[must_use]
-    pub fn asking(self, kubelets: Option<Kubelets>) -> Self {
+    pub fn with_kubelets(self, kubelets: Option<Kubelets>) -> Self {
         Self { kubelets, ..self }
     }
 
-    /// The caches.
+    /// Returns the watch caches.
     pub const fn caches(&self) -> &Caches {
         &self.caches
-    }
-
-    /// The brokers.
-    pub const fn brokers(&self) -> &Brokers {
-        &self.brokers
     }
 }

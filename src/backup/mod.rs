@@ -46,7 +46,13 @@ impl Reconciler for RivvenBackup {
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
         let (view, protected) = observe_backup(observer, self, ctx.now()).await?;
-        let risks = find_risks(observer, self, &spec.inherited_metadata, &spec.destination);
+        let risks = find_risks(
+            &observer.caches,
+            &observer.settings,
+            self,
+            &spec.inherited_metadata,
+            &spec.destination,
+        );
         Ok(Observed {
             view,
             protected,

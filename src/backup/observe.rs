@@ -17,12 +17,12 @@ use serde_json::Value;
 use super::render;
 use crate::api::backup::Retention;
 use crate::api::{RivvenBackup, RivvenBackupSpec};
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, has_ended, of_job, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::ownership::{compare_object, is_controlled};
 use crate::k8s::pod;
-use crate::k8s::read::cached_or_read;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
@@ -82,13 +82,20 @@ pub(crate) async fn observe_backup(
             .as_deref()
             .and_then(|live| live.meta().uid.as_deref()),
     ];
-    let runs = runs_since(observer, namespace, name, &owners, noted.as_ref(), now);
+    let runs = runs_since(
+        &observer.caches,
+        namespace,
+        name,
+        &owners,
+        noted.as_ref(),
+        now,
+    );
     let newest = runs.success.as_ref().or(noted.as_ref());
     let protected = newest
         .map(|last| last.protected.clone())
         .unwrap_or_default();
 
-    let progress = read_progress(observer, runs.running.as_deref()).await;
+    let progress = read_progress(&observer.brokers, runs.running.as_deref()).await;
     let mut observation = fsm::Observation {
         recorded: backup
             .status
@@ -99,11 +106,16 @@ pub(crate) async fn observe_backup(
         requested: fsm::RequestedSpec {
             suspended: spec.suspend,
             problems: spec.problems(name),
-            unsupported: archive_unsupported(observer, namespace, &spec.cluster_ref.name),
+            unsupported: archive_unsupported(
+                &observer.caches,
+                &observer.settings,
+                namespace,
+                &spec.cluster_ref.name,
+            ),
         },
         // The records of a broker that refuses writes can still be saved.
         cluster: canary::referred_despite(
-            observer,
+            &observer.caches,
             namespace,
             &spec.cluster_ref,
             &[
@@ -112,7 +124,8 @@ pub(crate) async fn observe_backup(
                 Reason::WritesRefused,
             ],
         ),
-        prerequisites: archive_prerequisites(observer, namespace, &spec.destination).await?,
+        prerequisites: archive_prerequisites(&observer.reader, namespace, &spec.destination)
+            .await?,
         objects: Vec::new(),
         noted: noted.map(|last| last.success),
         unnoted: runs.success.map(|last| last.success),
@@ -132,13 +145,22 @@ pub(crate) async fn observe_backup(
         namespace,
         uid,
         spec,
-        image: observer.backup_image.as_deref().unwrap_or_default(),
+        image: observer
+            .settings
+            .backup_image
+            .as_deref()
+            .unwrap_or_default(),
         since: &since(cron_job.as_deref(), spec, now),
     };
     let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
     if spec.schedule.is_some() && is_over {
-        desired.insert(Object::CronJob, desired_cron_job(observer, backup, &input));
-        let found = cached_or_read(observer, &observer.caches.cron_jobs, namespace, &object);
+        desired.insert(
+            Object::CronJob,
+            desired_cron_job(&observer.caches, backup, &input),
+        );
+        let found = observer
+            .reader
+            .owned(&observer.caches, "CronJob", namespace, &object);
         live.extend(found.await?.map(|found| (Object::CronJob, found)));
     } else if let Some(cron_job) = &cron_job {
         let surplus = Presence::Surplus {
@@ -148,14 +170,16 @@ pub(crate) async fn observe_backup(
     }
     if is_first && (!spec.suspend || job.is_some()) {
         desired.insert(Object::Job, render::job(&input));
-        let found = cached_or_read(observer, &observer.caches.jobs, namespace, &object);
+        let found = observer
+            .reader
+            .owned(&observer.caches, "Job", namespace, &object);
         live.extend(found.await?.map(|found| (Object::Job, found)));
     }
     for (object, desired) in &desired {
         let live = live.get(object);
         let presence = match object {
             Object::Job => of_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
-            Object::CronJob => compare_object(observer, desired, live, uid),
+            Object::CronJob => compare_object(&observer.memory, desired, live, uid),
         };
         observation.objects.push((*object, presence));
     }
@@ -176,17 +200,10 @@ pub(crate) async fn observe_backup(
 }
 
 /// No restore point is deleted while the records of the cluster are gone.
-fn desired_cron_job(
-    observer: &Observer,
-    backup: &RivvenBackup,
-    input: &render::Input<'_>,
-) -> Value {
+fn desired_cron_job(caches: &Caches, backup: &RivvenBackup, input: &render::Input<'_>) -> Value {
     let mut spec = backup.spec.clone();
-    let cluster = observer
-        .caches
-        .clusters
-        .get(input.namespace, &spec.cluster_ref.name);
-    if cluster.is_some_and(|cluster| cluster.0.as_ref().is_ok_and(canary::are_records_gone)) {
+    let cluster = &spec.cluster_ref.name;
+    if caches.is_cluster(input.namespace, cluster, canary::are_records_gone) {
         spec.retention = Retention::default();
     }
     render::confirming(
@@ -201,7 +218,7 @@ fn desired_cron_job(
 /// What became of the pods since the success that is `noted`, of Jobs that one of the `owners`
 /// controls.
 fn runs_since(
-    observer: &Observer,
+    caches: &Caches,
     namespace: &str,
     name: &str,
     owners: &[Option<&str>],
@@ -214,7 +231,7 @@ fn runs_since(
             .flatten()
             .any(|(k, v)| k == names::BACKUP && v == name)
     };
-    let jobs = observer.caches.jobs.select(namespace, |job| {
+    let jobs = caches.jobs.select(namespace, |job| {
         is_labelled(job.meta())
             && owners
                 .iter()
@@ -227,7 +244,7 @@ fn runs_since(
         .collect();
     let mut runs = Runs::default();
     let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
-    for pod in pods_of_jobs(observer, namespace, &jobs) {
+    for pod in pods_of_jobs(caches, namespace, &jobs) {
         match outcome(&pod) {
             Attempt::Succeeded(end) => {
                 if let Some(success) = success(end)

@@ -58,11 +58,11 @@ impl Reconciler for RivvenCluster {
         let seen = &view.observation;
         Ok(Observed {
             canary: observe::canary::observe(observer, self, seen).await,
-            retention: retention_status(observer, self, seen),
+            retention: retention_status(&observer.caches, &observer.memory, self, seen),
             poll_interval: poll_interval(observer, seen),
             not_allowed: match seen.admission.refusals() {
                 [] => Vec::new(),
-                _ => not_allowed_in_force(observer, self),
+                _ => not_allowed_in_force(&observer.caches, &observer.settings, self),
             },
             view,
         })
@@ -112,6 +112,6 @@ impl Reconciler for RivvenCluster {
         let [namespace, name, uid] = identity(meta);
         let is_broker = |pod: &str| names::ordinal(name, pod).is_some();
         observer.brokers.forget(namespace, is_broker);
-        forget_secrets(observer, namespace, uid);
+        forget_secrets(&observer.reader, &observer.memory, namespace, uid);
     }
 }

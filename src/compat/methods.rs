@@ -17,7 +17,7 @@ use rivven_fsm::{self as fsm, Phase};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::api::{Allowed, RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
 use crate::backup::execute::backup_step;
 use crate::backup::observe::{BackupView, observe_backup};
 use crate::broker::{self, Brokers};
@@ -30,8 +30,9 @@ use crate::connect::execute::{connect_step, record_rejected_topic};
 use crate::connect::observe::{ConnectView, observe_connect};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::kubelets::Kubelets;
 use crate::k8s::malformed::{RecordedStatus, recorded_status};
-use crate::k8s::read::{Reading, read_latest};
+use crate::k8s::read::Reading;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::written;
@@ -51,6 +52,35 @@ use crate::topic::observe::{TopicView, observe_topic};
 #[doc(hidden)]
 #[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
 impl Observer {
+    #[must_use]
+    pub fn trusting(self) -> Self {
+        self.plan_only()
+    }
+
+    #[must_use]
+    pub fn allowing(self, allowed: Allowed) -> Self {
+        self.with_allowed(allowed)
+    }
+
+    #[must_use]
+    pub fn living_in(self, namespace: Option<&str>) -> Self {
+        self.with_namespace(namespace)
+    }
+
+    #[must_use]
+    pub fn backing_up_by(self, image: Option<&str>) -> Self {
+        self.with_backup_image(image)
+    }
+
+    #[must_use]
+    pub fn asking(self, kubelets: Option<Kubelets>) -> Self {
+        self.with_kubelets(kubelets)
+    }
+
+    pub const fn brokers(&self) -> &Brokers {
+        &self.brokers
+    }
+
     pub async fn cluster(
         &self,
         cluster: &RivvenCluster,
@@ -94,7 +124,7 @@ impl Observer {
             + Debug
             + DeserializeOwned,
     {
-        read_latest(self, object).await
+        self.reader.latest(object).await
     }
 
     pub async fn recorded_status<K>(
@@ -104,7 +134,7 @@ impl Observer {
     where
         K: Resource<DynamicType = ()>,
     {
-        recorded_status::<K>(self, meta).await
+        recorded_status::<K>(&self.reader, meta).await
     }
 
     pub fn looks_again_in(&self, observed: &fsm::cluster::Observation) -> Option<Duration> {
@@ -112,7 +142,7 @@ impl Observer {
     }
 
     pub fn forget_secrets(&self, namespace: &str, uid: &str) {
-        forget_secrets(self, namespace, uid);
+        forget_secrets(&self.reader, &self.memory, namespace, uid);
     }
 
     pub async fn retention(&self, cluster: &RivvenCluster) -> Option<RetentionTarget> {
@@ -123,7 +153,7 @@ impl Observer {
         &self,
         target: &RetentionTarget,
     ) -> Result<(Vec<Listed>, Millis), broker::Error> {
-        topics_and_time(self, target).await
+        topics_and_time(&self.brokers, target).await
     }
 
     pub async fn logs(
@@ -131,7 +161,7 @@ impl Observer {
         target: &RetentionTarget,
         topics: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, Vec<Log>>, broker::Error> {
-        partition_logs(self, target, topics).await
+        partition_logs(&self.brokers, target, topics).await
     }
 
     pub async fn weighed(
@@ -139,7 +169,7 @@ impl Observer {
         target: &RetentionTarget,
         unread: &Unread,
     ) -> Result<Option<Vec<Weighed>>, broker::Error> {
-        record_sizes(self, target, unread).await
+        record_sizes(&self.brokers, target, unread).await
     }
 
     pub fn aged(
@@ -147,7 +177,7 @@ impl Observer {
         target: &RetentionTarget,
         questions: Vec<Question>,
     ) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
-        expired_offsets(self, target, questions)
+        expired_offsets(&self.brokers, target, questions)
     }
 
     pub fn enforcement(
@@ -155,11 +185,11 @@ impl Observer {
         cluster: &RivvenCluster,
         observed: &fsm::cluster::Observation,
     ) -> Option<Enforcement> {
-        retention_status(self, cluster, observed)
+        retention_status(&self.caches, &self.memory, cluster, observed)
     }
 
     pub fn note_retention(&self, uid: &str, rules: &Rules, failure: Option<String>) {
-        remember_retention(self, uid, rules, failure);
+        remember_retention(&self.memory, uid, rules, failure);
     }
 
     pub fn forget_retention(&self, uid: &str) {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::observe::ConnectView;
 use crate::api::RivvenConnect;
 use crate::broker::Brokers;
-use crate::k8s::write::apply::{self, random_hex};
+use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::memory::{Memory, Rejection};
@@ -46,7 +46,7 @@ pub(crate) async fn connect_step(
                 // A rejected topic blocks only the connectors that need it.
                 (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
                     record_rejected_topic(&executor.memory, uid, topic, error.to_string());
-                    Err(StepError::Noted(error.to_string()))
+                    Err(error.into_remembered_rejection())
                 }
                 (_, outcome) => outcome,
             }
@@ -70,10 +70,7 @@ pub(crate) async fn connect_step(
             Ok(format!("{} {name} deleted", Object::Worker(*index).kind()))
         }
         Step::DeleteObject { object, uid } => {
-            let live = view.live.get(object).unwrap_or(&Value::Null);
-            apply::delete(&executor.client, live, uid).await?;
-            let name = live["metadata"]["name"].as_str().unwrap_or_default();
-            Ok(format!("{} {name} deleted", object.kind()))
+            delete_owned(executor, view.live.get(object), uid).await
         }
     }
 }
@@ -119,7 +116,7 @@ async fn create_topic(
     assignments: &[Vec<u32>],
 ) -> StepResult {
     let Some((address, incarnation)) = &view.broker else {
-        return Err(StepError::Moved("no broker runs any more".to_owned()));
+        return Err(StepError::conflict("no broker runs any more"));
     };
     let outcome = if assignments.is_empty() {
         brokers
@@ -127,8 +124,8 @@ async fn create_topic(
             .await
     } else {
         let Some(token) = &view.token else {
-            return Err(StepError::Moved(
-                "the token of the brokers' admin API is not known".to_owned(),
+            return Err(StepError::conflict(
+                "the token of the brokers' admin API is not known",
             ));
         };
         let node = |ordinal: &u32| names::pod(&view.cluster, *ordinal);

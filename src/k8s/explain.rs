@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
-use kube::Api;
 use kube::api::ListParams;
 use rivven_fsm::cluster as fsm;
 use tokio::time::Instant;
 
 use super::error::ObserveError;
-use super::key::ClusterKey;
+use super::key::ObjectKey;
+use super::read::Reader;
 use super::redact;
 use crate::memory::{EXPIRY, Events, Memory, Waiting};
 use crate::names;
-use crate::observer::Observer;
 
 /// How long something may be missing before anybody is asked why: in every restart a pod is, for a
 /// moment.
@@ -73,30 +72,32 @@ pub(crate) fn events_poll_interval(memory: &Memory, seen: &fsm::Observation) -> 
 
 /// Says of each broker that has no pod, or whose volume is not there, why.
 pub(crate) async fn explain_brokers(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    memory: &Memory,
+    cluster: ObjectKey<'_>,
     set: Option<&fsm::StatefulSet>,
     brokers: &mut [fsm::Broker],
 ) {
-    let Some(set) = set.filter(|set| !set.deleting && !observer.trusts) else {
+    let Some(set) = set.filter(|set| !set.deleting && !reader.plan_only) else {
         return;
     };
     if brokers.iter().all(|broker| !is_missing(broker, set)) {
-        stop_waiting(&observer.memory, &set.uid);
+        stop_waiting(memory, &set.uid);
     }
     for broker in brokers {
         if is_missing(broker, set) {
-            broker.missing = explain_missing_pod(observer, cluster, &set.uid, broker.ordinal).await;
+            broker.missing =
+                explain_missing_pod(reader, memory, cluster, &set.uid, broker.ordinal).await;
         }
         if let Some(pod) = &mut broker.pod {
-            explain_start(observer, cluster.namespace, pod).await;
+            explain_start(reader, memory, cluster.namespace, pod).await;
         }
         let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
             continue;
         };
         match &mut pod.unschedulable {
             Some(unschedulable) if !claim.bound => {
-                let explained = read_events(observer, cluster.namespace, &claim.uid).await;
+                let explained = read_events(reader, memory, cluster.namespace, &claim.uid).await;
                 if let Some(why) = explained
                     .and_then(|explained| explained.events.ok())
                     .and_then(|events| why_no_volume(&events))
@@ -104,20 +105,25 @@ pub(crate) async fn explain_brokers(
                     unschedulable.message = format!("{}; its volume: {why}", unschedulable.message);
                 }
             }
-            _ => stop_waiting(&observer.memory, &claim.uid),
+            _ => stop_waiting(memory, &claim.uid),
         }
     }
 }
 
 /// Adds why the kubelet does not create the container, which the pod's status leaves out.
-pub(crate) async fn explain_start(observer: &Observer, namespace: &str, pod: &mut fsm::Pod) {
+pub(crate) async fn explain_start(
+    reader: &Reader,
+    memory: &Memory,
+    namespace: &str,
+    pod: &mut fsm::Pod,
+) {
     if !is_creating(pod) {
-        return stop_waiting(&observer.memory, &pod.uid);
+        return stop_waiting(memory, &pod.uid);
     }
-    if record_waiting(&observer.memory, &pod.uid).0 < CREATING {
+    if record_waiting(memory, &pod.uid).0 < CREATING {
         return;
     }
-    let explained = read_events(observer, namespace, &pod.uid).await;
+    let explained = read_events(reader, memory, namespace, &pod.uid).await;
     if let Some(message) = explained.and_then(|explained| why_no_container(&explained.events.ok()?))
     {
         let reason = "ContainerCreating".to_owned();
@@ -126,15 +132,16 @@ pub(crate) async fn explain_start(observer: &Observer, namespace: &str, pod: &mu
 }
 
 async fn explain_missing_pod(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    memory: &Memory,
+    cluster: ObjectKey<'_>,
     set: &str,
     ordinal: u32,
 ) -> fsm::MissingPod {
     let Some(Explained {
         missing_for,
         events,
-    }) = read_events(observer, cluster.namespace, set).await
+    }) = read_events(reader, memory, cluster.namespace, set).await
     else {
         return fsm::MissingPod::Expected;
     };
@@ -156,11 +163,12 @@ async fn explain_missing_pod(
 
 /// Why the pod of a Job is not made, if the API server refuses it for good.
 pub(crate) async fn why_no_pod_of_job(
-    observer: &Observer,
+    reader: &Reader,
+    memory: &Memory,
     namespace: &str,
     uid: &str,
 ) -> Option<String> {
-    let explained = read_events(observer, namespace, uid).await?;
+    let explained = read_events(reader, memory, namespace, uid).await?;
     let events = explained.events.ok()?;
     newest(&events, |event| {
         event
@@ -174,9 +182,14 @@ pub(crate) async fn why_no_pod_of_job(
 
 /// The Events about the object with this uid, for which something is missing. `None`: not for
 /// long enough to ask.
-async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<Explained> {
-    let (missing_for, events) = record_waiting(&observer.memory, uid);
-    if missing_for < GRACE || observer.trusts {
+async fn read_events(
+    reader: &Reader,
+    memory: &Memory,
+    namespace: &str,
+    uid: &str,
+) -> Option<Explained> {
+    let (missing_for, events) = record_waiting(memory, uid);
+    if missing_for < GRACE || reader.plan_only {
         return None;
     }
     if let Some(events) = events {
@@ -186,16 +199,12 @@ async fn read_events(observer: &Observer, namespace: &str, uid: &str) -> Option<
         });
     }
     let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
-    let events = Api::<Event>::namespaced(observer.client.clone(), namespace)
-        .list(&about)
-        .await;
+    let events = reader.api::<Event>(namespace).list(&about).await;
     let events: Events = events
         .map(|events| events.items.into())
         .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
     let read = (Instant::now(), events.clone());
-    observer
-        .memory
-        .get(uid, |state| state.waiting.as_mut()?.events.replace(read));
+    memory.get(uid, |state| state.waiting.as_mut()?.events.replace(read));
     Some(Explained {
         missing_for,
         events,

@@ -11,10 +11,11 @@ use rivven_fsm::Decision;
 use rivven_fsm::cluster::Presence;
 use serde_json::Value;
 
-use super::ownership::{is_controlled, ownership};
+use super::caches::Caches;
+use super::ownership::{is_controlled, ownership, uid_of};
 use super::pod;
+use crate::broker::Brokers;
 use crate::names;
-use crate::observer::Observer;
 
 /// What became of a pod.
 pub(crate) enum Attempt<'a> {
@@ -28,20 +29,20 @@ pub(crate) enum Attempt<'a> {
 /// The pods of these Jobs, the oldest first. Labels prove nothing: a pod counts if one of the Jobs,
 /// by their uids, controls it.
 pub(crate) fn pods_of_jobs(
-    observer: &Observer,
+    caches: &Caches,
     namespace: &str,
     jobs: &BTreeSet<&str>,
 ) -> Vec<Arc<Pod>> {
     let is_theirs = |pod: &Pod| jobs.iter().any(|job| is_controlled(pod.meta(), job));
-    let mut pods = observer.caches.pods.select(namespace, is_theirs);
+    let mut pods = caches.pods.select(namespace, is_theirs);
     pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(pod::time));
     pods
 }
 
 /// How much of its work this pod has done, if it can be asked.
-pub(crate) async fn read_progress(observer: &Observer, pod: Option<&Pod>) -> Option<u8> {
+pub(crate) async fn read_progress(brokers: &Brokers, pod: Option<&Pod>) -> Option<u8> {
     let address = pod::address(pod?, names::PROGRESS_PORT)?;
-    observer.brokers.progress(&address).await
+    brokers.progress(&address).await
 }
 
 pub(crate) fn outcome(pod: &Pod) -> Attempt<'_> {
@@ -104,12 +105,7 @@ pub(crate) fn of_job(desired: Option<&Value>, live: Option<&Value>, uid: &str) -
     let source = |job: &Value| job["metadata"]["annotations"][names::SOURCE].clone();
     Some(match ownership(live, uid) {
         Presence::Current if desired.is_none_or(|desired| source(desired) != source(live)) => {
-            Presence::Surplus {
-                uid: live["metadata"]["uid"]
-                    .as_str()
-                    .unwrap_or_default()
-                    .to_owned(),
-            }
+            Presence::Surplus { uid: uid_of(live) }
         }
         other => other,
     })

@@ -8,52 +8,21 @@ use kube::core::NamespaceResourceScope;
 use serde::de::DeserializeOwned;
 
 use super::read_cache::Key;
-use crate::api::{RivvenCluster, RivvenConnect};
 
-/// A cluster, by what tells it from all others.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ClusterKey<'a> {
-    /// `metadata.namespace`
-    pub(crate) namespace: &'a str,
-    /// `metadata.name`
-    pub(crate) name: &'a str,
-    /// `metadata.uid`
-    pub(crate) uid: &'a str,
+pub(crate) struct ObjectKey<'a> {
+    pub namespace: &'a str,
+    pub name: &'a str,
+    pub uid: &'a str,
 }
 
-/// A connect, by what tells it from all others.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ConnectKey<'a> {
-    /// `metadata.namespace`
-    pub(crate) namespace: &'a str,
-    /// `metadata.name`
-    pub(crate) name: &'a str,
-    /// `metadata.uid`
-    pub(crate) uid: &'a str,
-}
-
-impl<'a> ClusterKey<'a> {
+impl<'a> ObjectKey<'a> {
     pub(crate) fn cache_key(self, what: impl Into<String>) -> Key {
         Key::owned(self.namespace, self.uid, what)
     }
 
-    pub(crate) fn of(cluster: &'a RivvenCluster) -> Self {
-        let [namespace, name, uid] = identity(&cluster.metadata);
-        Self {
-            namespace,
-            name,
-            uid,
-        }
-    }
-}
-
-impl<'a> ConnectKey<'a> {
-    pub(crate) fn cache_key(self, what: impl Into<String>) -> Key {
-        Key::owned(self.namespace, self.uid, what)
-    }
-
-    pub(crate) fn of(connect: &'a RivvenConnect) -> Self {
-        let [namespace, name, uid] = identity(&connect.metadata);
+    pub(crate) fn of(object: &'a impl Resource) -> Self {
+        let [namespace, name, uid] = identity(object.meta());
         Self {
             namespace,
             name,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::caches::shallow::Shallow;
 use super::error::ObserveError;
-use crate::observer::Observer;
+use super::read::Reader;
 
 /// As much of a status as can be read.
 pub struct RecordedStatus {
@@ -46,7 +46,7 @@ impl RecordedStatus {
 /// Reads the status of an object that the cache holds as malformed: the API server is asked,
 /// since the cache keeps its metadata only.
 pub(crate) async fn recorded_status<K>(
-    observer: &Observer,
+    reader: &Reader,
     meta: &ObjectMeta,
 ) -> Result<RecordedStatus, ObserveError>
 where
@@ -56,7 +56,7 @@ where
     let name = meta.name.as_deref().unwrap_or_default();
     let request = Request::new(K::url_path(&(), Some(namespace))).get(name, &GetParams::default());
     let answer = match request.map_err(kube::Error::BuildRequest) {
-        Ok(request) => observer.client.request(request).await,
+        Ok(request) => reader.client.request(request).await,
         Err(error) => Err(error),
     };
     let object: Shallow = answer.map_err(ObserveError::reading(&K::kind(&()), namespace, name))?;

@@ -1,11 +1,13 @@
 //! Tells whether a live object belongs to a custom resource, and whether it is up to date.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use rivven_fsm::cluster::Presence;
 use serde_json::{Value, json};
 
 use super::{compare, written};
-use crate::observer::Observer;
+use crate::memory::Memory;
+use crate::names;
 
 pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
     let mut owners = meta.owner_references.iter().flatten();
@@ -15,14 +17,14 @@ pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
 /// As [`presence()`], but what the API server alters each time it is written is as good as
 /// wanted.
 pub(crate) fn compare_object(
-    observer: &Observer,
+    memory: &Memory,
     desired: &Value,
     live: Option<&Value>,
     uid: &str,
 ) -> Presence {
     match presence(desired, live, uid) {
         Presence::Drifted
-            if live.is_some_and(|live| written::is_mutated(&observer.memory, desired, live)) =>
+            if live.is_some_and(|live| written::is_mutated(memory, desired, live)) =>
         {
             Presence::Current
         }
@@ -83,4 +85,13 @@ pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
             owner: "somebody else (it has no controller)".to_owned(),
         },
     }
+}
+
+pub(crate) fn uid_of(live: &Value) -> String {
+    let uid = live["metadata"]["uid"].as_str();
+    uid.unwrap_or_default().to_owned()
+}
+
+pub(crate) fn has_finalizer(object: &impl ResourceExt) -> bool {
+    object.finalizers().iter().any(|f| f == names::FINALIZER)
 }

@@ -2,56 +2,16 @@
 
 use std::fmt::Debug;
 
-use kube::core::{DeserializeGuard, NamespaceResourceScope};
-use kube::{Api, Resource};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use kube::api::DynamicObject;
+use kube::core::{ApiResource, DeserializeGuard, GroupVersionKind};
+use kube::{Api, Client};
+use serde_json::{Value, json};
 
-use super::caches::Cache;
+use super::caches::Caches;
 use super::caches::shallow::Each;
 use super::error::ObserveError;
-use super::key::identity;
-use crate::observer::Observer;
-
-/// An object by name: from the cache or, as the watches show only objects with the operator's
-/// labels and a foreign one need not have them, from the API server.
-pub(crate) async fn cached_or_read<K>(
-    observer: &Observer,
-    cache: &Cache<K>,
-    namespace: &str,
-    name: &str,
-) -> Result<Option<Value>, ObserveError>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned
-        + Serialize,
-{
-    if let Some(found) = cache.get(namespace, name) {
-        return value(found.as_ref()).map(Some);
-    }
-    let found = read_named::<K>(observer, namespace, name).await?;
-    found.as_ref().map(value).transpose()
-}
-
-/// The object as the API server has it now, if it still exists.
-pub(crate) async fn read_latest<K>(
-    observer: &Observer,
-    object: &K,
-) -> Result<Option<K>, ObserveError>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned,
-{
-    let [namespace, name, _] = identity(object.meta());
-    let found = read_named::<Each<DeserializeGuard<K>>>(observer, namespace, name).await?;
-    // Of one that cannot be read any more, the watch tells.
-    Ok(found.and_then(|Each(found)| found.0.ok()))
-}
+use super::key::{Namespaced, identity};
+use super::read_cache::ReadCache;
 
 /// Where workers and their ledger are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,24 +22,80 @@ pub enum Reading {
     Newest,
 }
 
-pub(crate) fn value<K: Serialize + Resource>(object: &K) -> Result<Value, ObserveError> {
-    serde_json::to_value(object).map_err(|error| ObserveError::Internal(error.to_string()))
+/// Reads what the caches do not have. The watches show only objects with the operator's label, and
+/// a foreign object with the name of one of ours need not have it.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub client: Client,
+    pub cache: ReadCache,
+    /// The program only plans, and reads neither Secrets nor Events.
+    pub plan_only: bool,
 }
 
-/// One object by name, from the API server. `None`: there is none.
-pub(crate) async fn read_named<K>(
-    observer: &Observer,
-    namespace: &str,
-    name: &str,
-) -> Result<Option<K>, ObserveError>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned,
-{
-    let api = Api::<K>::namespaced(observer.client.clone(), namespace);
-    api.get_opt(name)
-        .await
-        .map_err(ObserveError::reading(&K::kind(&()), namespace, name))
+impl Reader {
+    pub(crate) fn api<K: Namespaced>(&self, namespace: &str) -> Api<K> {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
+    pub(crate) async fn get<K: Namespaced>(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<K>, ObserveError> {
+        let found = self.api(namespace).get_opt(name).await;
+        found.map_err(ObserveError::reading(&K::kind(&()), namespace, name))
+    }
+
+    /// Returns the current version of a custom resource, unless it is gone or malformed.
+    pub(crate) async fn latest<K: Namespaced>(&self, of: &K) -> Result<Option<K>, ObserveError> {
+        let [namespace, name, _] = identity(of.meta());
+        let found: Option<Each<DeserializeGuard<K>>> = self.get(namespace, name).await?;
+        Ok(found.and_then(|Each(found)| found.0.ok()))
+    }
+
+    /// Returns an owned object from its cache, or else from the API server.
+    pub(crate) async fn owned(
+        &self,
+        caches: &Caches,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, ObserveError> {
+        match caches.json(kind, namespace, name) {
+            None => self.json(kind, namespace, name).await,
+            cached => Ok(cached),
+        }
+    }
+
+    /// Returns an owned object from the API server.
+    pub(crate) async fn json(
+        &self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, ObserveError> {
+        let group = match kind {
+            "StatefulSet" | "Deployment" => "apps",
+            "Job" | "CronJob" => "batch",
+            "PodDisruptionBudget" => "policy",
+            "NetworkPolicy" | "Ingress" => "networking.k8s.io",
+            "Certificate" => "cert-manager.io",
+            "ServiceMonitor" => "monitoring.coreos.com",
+            _ => "",
+        };
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
+        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &resource);
+        match api.get(name).await {
+            Ok(found) => Ok(Some(json!(found))),
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                // The answer names the missing object only if its kind is installed.
+                if status.details.is_some_and(|of| !of.name.is_empty()) {
+                    return Ok(None);
+                }
+                let group = group.to_owned();
+                Err(ObserveError::NoSuchKind { group, kind })
+            }
+            Err(error) => Err(ObserveError::reading(kind, namespace, name)(error)),
+        }
+    }
 }

@@ -11,7 +11,6 @@ use super::slots::Turns;
 use crate::k8s::changes::Changes;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
-use crate::k8s::permits::Permits;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::written;
@@ -39,8 +38,7 @@ pub struct Context {
     /// The clusters whose canary shows something new.
     pub(crate) canaries: Changes,
     pub(super) injects_panics: bool,
-    /// Limits the retention runs that read records at once, because a page may take 20 MiB.
-    pub(crate) record_readers: Permits,
+
     pub(super) turns: Turns,
 
     clock: Clock,
@@ -95,7 +93,7 @@ impl Context {
             executor,
             metrics,
             resync,
-            record_readers: Permits::new(2),
+
             turns: Turns::default(),
             canaries: Changes::new(),
             injects_panics: false,

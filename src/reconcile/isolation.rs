@@ -53,7 +53,7 @@ async fn report_panic<K: Reconciler>(
     ctx: &Context,
 ) -> Result<(), ReconcileError> {
     // Not from the cache: the reconcile may have written a status before it panicked.
-    let before = recorded_status::<K>(&ctx.observer, object.meta()).await?;
+    let before = recorded_status::<K>(&ctx.observer.reader, object.meta()).await?;
     if before.metadata.uid != object.meta().uid {
         return Ok(());
     }

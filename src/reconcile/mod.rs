@@ -19,7 +19,7 @@ use tracing::warn;
 use self::context::CACHE_LAG;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::recorded_status;
-use crate::k8s::read::{Reading, read_latest};
+use crate::k8s::read::Reading;
 use crate::k8s::write::error::StepError;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
@@ -45,7 +45,7 @@ pub(crate) async fn reconcile<K: Reconciler>(
     let object = match cached.parse() {
         Ok(object) => object,
         Err(message) => {
-            let before = recorded_status::<K>(&ctx.observer, meta).await?;
+            let before = recorded_status::<K>(&ctx.observer.reader, meta).await?;
             if before.metadata.deletion_timestamp.is_none() {
                 let decision = report::malformed::<K>(&ctx, meta, &before, &message).await?;
                 return Ok(succeeded(&ctx, K::KIND, meta, &decision, began));
@@ -95,7 +95,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
 
         let backs_off = retry.as_ref().is_some_and(|retry| !retry.wait.is_zero());
         if !backs_off && self.needs_live_read(&decision) {
-            let live = read_latest(&ctx.observer, &self.object).await?;
+            let live = ctx.observer.reader.latest(&self.object).await?;
             let Some(live) = live.filter(|live| live.uid().as_ref() == Some(&uid)) else {
                 return Ok(Some(Action::await_change()));
             };

@@ -106,6 +106,6 @@ pub(crate) fn forget<K: Reconciler>(ctx: &Context, meta: &ObjectMeta) {
     let [namespace, name, uid] = identity(meta);
     ctx.metrics.forget(K::KIND, namespace, name);
     ctx.observer.memory.remove(uid);
-    ctx.observer.read_cache.remove_owned(uid);
+    ctx.observer.reader.cache.remove_owned(uid);
     K::forget(&ctx.observer, meta);
 }

@@ -42,7 +42,13 @@ impl Reconciler for RivvenRestore {
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
         let view = observe_restore(observer, self, ctx.now()).await?;
-        let risks = find_risks(observer, self, &spec.inherited_metadata, &spec.source);
+        let risks = find_risks(
+            &observer.caches,
+            &observer.settings,
+            self,
+            &spec.inherited_metadata,
+            &spec.source,
+        );
         Ok(Observed { view, risks })
     }
 

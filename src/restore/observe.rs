@@ -14,11 +14,11 @@ use serde_json::Value;
 
 use super::render;
 use crate::api::RivvenRestore;
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::pod;
-use crate::k8s::read::cached_or_read;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
@@ -64,10 +64,15 @@ pub(crate) async fn observe_restore(
         requested: fsm::RequestedSpec {
             what: render::what(spec),
             problems: spec.problems(name),
-            unsupported: archive_unsupported(observer, namespace, &spec.cluster_ref.name),
+            unsupported: archive_unsupported(
+                &observer.caches,
+                &observer.settings,
+                namespace,
+                &spec.cluster_ref.name,
+            ),
         },
         cluster: canary::referred_despite(
-            observer,
+            &observer.caches,
             namespace,
             &spec.cluster_ref,
             &[Reason::RecordsGone],
@@ -86,21 +91,23 @@ pub(crate) async fn observe_restore(
             desired: None,
         });
     }
-    observation.prerequisites = archive_prerequisites(observer, namespace, &spec.source).await?;
-    let image = observer.backup_image.as_deref().unwrap_or_default();
+    observation.prerequisites =
+        archive_prerequisites(&observer.reader, namespace, &spec.source).await?;
+    let image = observer
+        .settings
+        .backup_image
+        .as_deref()
+        .unwrap_or_default();
     let desired = render::job([namespace, name, uid], spec, image);
-    let live = cached_or_read(
-        observer,
-        &observer.caches.jobs,
-        namespace,
-        &names::publish(name),
-    )
-    .await?;
+    let live = observer
+        .reader
+        .owned(&observer.caches, "Job", namespace, &names::publish(name))
+        .await?;
     observation.job = of_job(Some(&desired), live.as_ref(), uid);
     let mut running = None;
     if let (Some(Presence::Current), Some(live)) = (&observation.job, &live) {
         running = add_attempts(
-            observer,
+            &observer.caches,
             &mut observation,
             namespace,
             live,
@@ -108,7 +115,7 @@ pub(crate) async fn observe_restore(
         );
     }
     Ok(RestoreView {
-        progress: read_progress(observer, running.as_deref()).await,
+        progress: read_progress(&observer.brokers, running.as_deref()).await,
         observation,
         desired: Some(desired),
     })
@@ -116,7 +123,7 @@ pub(crate) async fn observe_restore(
 
 /// Adds what became of the pods. The answer is the one that is at work.
 fn add_attempts(
-    observer: &Observer,
+    caches: &Caches,
     observation: &mut fsm::Observation,
     namespace: &str,
     job: &Value,
@@ -143,7 +150,7 @@ fn add_attempts(
     };
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
     let mut running = None;
-    for attempt in pods_of_jobs(observer, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => observation.unnoted = Some(done(Some(end))),
             Attempt::Failed(_) => observation.failed = Some(pod::facts(&attempt)),

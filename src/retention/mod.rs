@@ -36,7 +36,7 @@ pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
     ctx: Arc<Context>,
 ) -> Reconciled {
-    ctx.observer.caches().synced(object.meta()).await;
+    ctx.observer.caches.synced(object.meta()).await;
     let Ok(cluster) = &object.0 else {
         return Ok(Action::await_change());
     };
@@ -59,7 +59,7 @@ pub(crate) async fn reconcile(
             schedule.give_up();
         }
         remember_retention(
-            &ctx.observer,
+            &ctx.observer.memory,
             &uid,
             &target.rules,
             outcome.err().map(|error| error.to_string()),
@@ -77,7 +77,7 @@ async fn look(
     schedule: &mut Schedule,
 ) -> Result<(), StepError> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
-    let (listed, told) = topics_and_time(&ctx.observer, target).await?;
+    let (listed, told) = topics_and_time(&ctx.observer.brokers, target).await?;
     for shortened in schedule.begin(&target.rules, listed, now, told) {
         let (reason, note) = shortened.announcement(grace);
         ctx.executor
@@ -87,7 +87,7 @@ async fn look(
     let mut failed = weigh(ctx, target, schedule, grace).await.err();
     let mut writable = None;
     let mut answers = std::pin::pin!(expired_offsets(
-        &ctx.observer,
+        &ctx.observer.brokers,
         target,
         schedule.questions(grace)
     ));
@@ -127,14 +127,19 @@ async fn weigh(
     schedule: &mut Schedule,
     grace: Duration,
 ) -> Result<(), StepError> {
-    let logs = partition_logs(&ctx.observer, target, &schedule.to_weigh(grace)).await?;
+    let logs = partition_logs(&ctx.observer.brokers, target, &schedule.to_weigh(grace)).await?;
     schedule.see(logs);
     for _ in 0..PAGES {
         let Some(unread) = schedule.unread() else {
             break;
         };
-        let _reader = ctx.record_readers.acquire(&target.address.namespace).await;
-        if let Some(page) = record_sizes(&ctx.observer, target, &unread).await? {
+        let _reader = ctx
+            .observer
+            .limits
+            .record_reads
+            .acquire(&target.address.namespace)
+            .await;
+        if let Some(page) = record_sizes(&ctx.observer.brokers, target, &unread).await? {
             schedule.weigh(unread, &page);
         }
     }
@@ -161,7 +166,7 @@ async fn delete(
         }
         delete_expired(
             &ctx.executor,
-            ctx.observer.brokers(),
+            &ctx.observer.brokers,
             target,
             &topic,
             &offsets,

@@ -13,9 +13,10 @@ use rivven_fsm::retention::{
 
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::capabilities::ANNOTATION;
-use crate::broker::{self, BrokerAddress, Token, as_reported, capabilities};
-use crate::k8s::key::ClusterKey;
-use crate::memory::RetentionResult;
+use crate::broker::{self, BrokerAddress, Brokers, Token, as_reported, capabilities};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::memory::{Memory, RetentionResult};
 use crate::observer::Observer;
 use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
 use crate::shared::auth_secret::read_auth_secret;
@@ -65,12 +66,12 @@ pub(crate) async fn retention_target(
     {
         return None;
     }
-    let key = ClusterKey {
+    let key = ObjectKey {
         namespace: &namespace,
         name: &name,
         uid: &uid,
     };
-    let spec = accepted_spec(observer, key)?;
+    let spec = accepted_spec(&observer.caches, key)?;
     let scope = scope(&spec)?;
     let keys = read_auth_secret(observer, key).await.keys;
     let (address, incarnation) = admin_broker(
@@ -85,11 +86,11 @@ pub(crate) async fn retention_target(
         .filter(|bytes| *bytes >= 0)
         .unwrap_or(NO_LIMIT);
     let default = Kept { time, bytes };
-    let unread = unreadable_scopes::<RivvenTopic>(observer, &namespace, &name);
+    let unread = unreadable_scopes::<RivvenTopic>(&observer.caches, &namespace, &name);
     let rules = Rules {
         scope,
         default,
-        named: topic_limits(observer, cluster, scope, &unread),
+        named: topic_limits(&observer.caches, cluster, scope, &unread),
         all_read: unread.is_empty(),
     };
     Some(RetentionTarget {
@@ -102,11 +103,10 @@ pub(crate) async fn retention_target(
 
 /// The topics on the broker, and what time it is there.
 pub(crate) async fn topics_and_time(
-    observer: &Observer,
+    brokers: &Brokers,
     target: &RetentionTarget,
 ) -> Result<(Vec<Listed>, Millis), broker::Error> {
-    let listing = observer
-        .brokers
+    let listing = brokers
         .topics(
             &target.address,
             &target.incarnation,
@@ -130,26 +130,23 @@ pub(crate) async fn topics_and_time(
 
 /// How far the partitions of these topics go.
 pub(crate) async fn partition_logs(
-    observer: &Observer,
+    brokers: &Brokers,
     target: &RetentionTarget,
     topics: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, Vec<Log>>, broker::Error> {
     match &target.token {
-        Some(token) if !topics.is_empty() => {
-            observer.brokers.logs(&target.address, token, topics).await
-        }
+        Some(token) if !topics.is_empty() => brokers.logs(&target.address, token, topics).await,
         _ => Ok(BTreeMap::new()),
     }
 }
 
 /// What some records weigh. Of a topic that was deleted since, nothing is known.
 pub(crate) async fn record_sizes(
-    observer: &Observer,
+    brokers: &Brokers,
     target: &RetentionTarget,
     unread: &Unread,
 ) -> Result<Option<Vec<Weighed>>, broker::Error> {
-    match observer
-        .brokers
+    match brokers
         .weigh(&target.address, &target.incarnation, unread)
         .await
     {
@@ -161,14 +158,13 @@ pub(crate) async fn record_sizes(
 /// The answers to questions about partitions, in their order. Of one that was deleted since
 /// there is none.
 pub(crate) fn expired_offsets(
-    observer: &Observer,
+    brokers: &Brokers,
     target: &RetentionTarget,
     questions: Vec<Question>,
 ) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
     let answers = futures::stream::iter(questions).map(async |question| {
         let partition = (question.topic.as_str(), question.partition);
-        let answer = observer
-            .brokers
+        let answer = brokers
             .aged(
                 &target.address,
                 &target.incarnation,
@@ -189,7 +185,7 @@ pub(crate) fn expired_offsets(
 /// Notes what a look at the retention of a cluster told, and why expired records could not be
 /// deleted, if so.
 pub(crate) fn remember_retention(
-    observer: &Observer,
+    memory: &Memory,
     uid: &str,
     rules: &Rules,
     failure: Option<String>,
@@ -198,14 +194,12 @@ pub(crate) fn remember_retention(
         failure,
         fewest_bytes: rules.fewest_bytes(),
     }));
-    observer
-        .memory
-        .update(uid, |state| state.retention_result = result);
+    memory.update(uid, |state| state.retention_result = result);
 }
 
 /// How much is kept of each topic that a `RivvenTopic` names.
 fn topic_limits(
-    observer: &Observer,
+    caches: &Caches,
     cluster: &RivvenCluster,
     scope: Scope,
     unread: &[Option<String>],
@@ -217,12 +211,12 @@ fn topic_limits(
             .iter()
             .all(|scope| scope.as_deref().is_some_and(|only| only != home))
     };
-    for (home, object) in observer.caches.topic_names.of(Some((&namespace, &name))) {
+    for (home, object) in caches.topic_names.of(Some((&namespace, &name))) {
         // What it says now may be another thing.
         if !is_read(&home) {
             continue;
         }
-        let Some(found) = observer.caches.topics.get(&home, &object) else {
+        let Some(found) = caches.topics.get(&home, &object) else {
             continue;
         };
         let Ok(topic) = found.unpack() else {
@@ -234,7 +228,7 @@ fn topic_limits(
         };
         let requested = topic.requested();
         let stays = requested.problems.is_empty() && topic.metadata.deletion_timestamp.is_none();
-        if stays && manages_topic(observer, &topic, cluster) {
+        if stays && manages_topic(caches, &topic, cluster) {
             let kept = kept(
                 &requested.topic,
                 Owner::Managed(&requested.config),

@@ -1,21 +1,20 @@
 //! Reads the spec that the brokers of a cluster run with, and who deletes their expired records.
 
-use rivven_fsm::cluster::{Capabilities, Object};
+use kube::ResourceExt;
+use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::retention::Scope;
 
 use crate::api::{DeleteExpired, RivvenClusterSpec};
-use crate::cluster::observe::history::History;
-use crate::cluster::observe::live::cached_cluster_object;
-use crate::k8s::key::ClusterKey;
-use crate::observer::Observer;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::names;
 
 /// The spec that is in force.
-pub(crate) fn accepted_spec(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
-) -> Option<RivvenClusterSpec> {
-    let set = cached_cluster_object(observer, cluster, Object::StatefulSet).ok()??;
-    Some(History::of(&set).accepted?.spec)
+pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
+    let name = names::stateful_set(cluster.name);
+    let set = caches.stateful_sets.get(cluster.namespace, &name)?;
+    let spec = serde_json::from_str(set.annotations().get(names::ACCEPTED_SPEC)?);
+    spec.ok().filter(is_within_limits)
 }
 
 /// Brokers that replicate delete by themselves.
@@ -28,4 +27,12 @@ pub(crate) fn scope(spec: &RivvenClusterSpec) -> Option<Scope> {
         DeleteExpired::ManagedTopics => Scope::Managed,
         DeleteExpired::AllTopics => Scope::All,
     })
+}
+
+/// No schema checks an annotation, and the work of a reconcile grows with these numbers.
+pub(crate) fn is_within_limits(spec: &RivvenClusterSpec) -> bool {
+    let windows = &spec.maintenance_windows;
+    (1..=99).contains(&spec.replicas)
+        && windows.len() <= 16
+        && windows.iter().all(|window| window.schedule.len() <= 512)
 }

@@ -1,34 +1,33 @@
 //! Checks that backups and restores can use their archive.
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use rivven_fsm::Decision;
 use rivven_fsm::cluster::Prerequisite;
 use rivven_fsm::warning::Warning;
 
-use crate::api::InheritedMetadata;
 use crate::api::backup::Destination;
+use crate::api::{InheritedMetadata, RivvenCluster};
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::Settings;
 
 /// What stands in the way of any backup of the cluster, and of any restore.
 pub(crate) fn archive_unsupported(
-    observer: &Observer,
+    caches: &Caches,
+    settings: &Settings,
     namespace: &str,
     cluster: &str,
 ) -> Vec<String> {
     let mut lacks = Vec::new();
-    if observer.backup_image.is_none() {
+    if settings.backup_image.is_none() {
         lacks.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
-    let cluster = observer.caches.clusters.get(namespace, cluster);
-    let asks = cluster.is_some_and(|cluster| {
-        let spec = cluster.0.as_ref().map(|cluster| &cluster.spec);
-        spec.is_ok_and(|spec| spec.tls.enabled || spec.auth.enabled)
-    });
-    if asks {
+    let is_secured = |of: &RivvenCluster| of.spec.tls.enabled || of.spec.auth.enabled;
+    if caches.is_cluster(namespace, cluster, is_secured) {
         lacks.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
     }
     lacks
@@ -36,7 +35,7 @@ pub(crate) fn archive_unsupported(
 
 /// The Secret with the credentials of the archive.
 pub(crate) async fn archive_prerequisites(
-    observer: &Observer,
+    reader: &Reader,
     namespace: &str,
     archive: &Destination,
 ) -> Result<Vec<Prerequisite>, ObserveError> {
@@ -45,27 +44,21 @@ pub(crate) async fn archive_prerequisites(
     };
     Ok(vec![Prerequisite {
         what: format!("Secret {name}"),
-        present: Some(secret_exists(observer, namespace, name).await?),
+        present: Some(secret_exists(reader, namespace, name).await?),
     }])
 }
 
-async fn secret_exists(
-    observer: &Observer,
-    namespace: &str,
-    name: &str,
-) -> Result<bool, ObserveError> {
+async fn secret_exists(reader: &Reader, namespace: &str, name: &str) -> Result<bool, ObserveError> {
     let key = Key::shared(namespace, format!("metadata of {name}"));
-    if observer.read_cache.get::<()>(&key).is_some() {
+    if reader.cache.get::<()>(&key).is_some() {
         return Ok(true);
     }
-    let api = Api::<Secret>::namespaced(observer.client.clone(), namespace);
+    let api = reader.api::<Secret>(namespace);
     let found = api
         .get_metadata_opt(name)
         .await
         .map_err(ObserveError::reading("Secret", namespace, name))?;
-    Ok(found
-        .inspect(|_| observer.read_cache.insert(key, (), 0))
-        .is_some())
+    Ok(found.inspect(|_| reader.cache.insert(key, (), 0)).is_some())
 }
 
 /// The risks of a backup or restore that runs anyway, because earlier releases accepted it.
@@ -75,18 +68,19 @@ pub(crate) struct Risks {
 }
 
 pub(crate) fn find_risks(
-    observer: &Observer,
+    caches: &Caches,
+    settings: &Settings,
     object: &impl ResourceExt,
     inherited: &InheritedMetadata,
     archive: &Destination,
 ) -> Risks {
     let on_broker_volume = archive.claim_name.as_ref().and_then(|name| {
-        let claim = observer.caches.claims.get(&object.namespace()?, name)?;
+        let claim = caches.claims.get(&object.namespace()?, name)?;
         claim.labels().get(names::CLUSTER_UID)?;
         Some(format!("claimName: {name} is the volume of a broker"))
     });
     Risks {
-        not_allowed: observer.allowed.refused_of_jobs(inherited),
+        not_allowed: settings.allowed.refused_of_jobs(inherited),
         on_broker_volume,
     }
 }

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
-use rivven_fsm::cluster::{Object, Presence};
+use rivven_fsm::cluster::Presence;
 use serde_json::Value;
 
 use super::credentials;
 use crate::broker::{Login, Token};
-use crate::cluster::observe::live::{cached_cluster_object, live_cluster_object};
-use crate::k8s::key::ClusterKey;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::ownership;
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::memory_of;
+use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
 
@@ -56,18 +58,23 @@ impl OwnSecret {
 }
 
 /// The operator's own Secret of a cluster.
-pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
-    if observer.trusts {
-        return assumed_auth_secret(observer, cluster);
+pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>) -> OwnSecret {
+    if observer.reader.plan_only {
+        return assumed_auth_secret(&observer.caches, cluster);
     }
-    let key = cluster.cache_key(names::auth_secret(cluster.name));
-    if let Some(keys) = observer.read_cache.get::<Keys>(&key) {
+    let name = names::auth_secret(cluster.name);
+    let key = cluster.cache_key(&name);
+    if let Some(keys) = observer.reader.cache.get::<Keys>(&key) {
         return OwnSecret {
             presence: Presence::Current,
             keys: Some(keys),
         };
     }
-    let secret = match live_cluster_object(observer, cluster, Object::AuthSecret).await {
+    let secret = match observer
+        .reader
+        .json("Secret", cluster.namespace, &name)
+        .await
+    {
         Ok(Some(secret)) => secret,
         Ok(None) => {
             let last = observer.memory.get(cluster.uid, |state| state.auth.clone());
@@ -97,7 +104,8 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_
                     .update(cluster.uid, |state| state.auth = auth);
             }
             observer
-                .read_cache
+                .reader
+                .cache
                 .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
             OwnSecret {
                 presence: Presence::Current,
@@ -110,10 +118,9 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ClusterKey<'_
 
 /// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
 /// and no broker is asked with its token.
-fn assumed_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecret {
-    let map = cached_cluster_object(observer, cluster, Object::ConfigMap)
-        .ok()
-        .flatten();
+fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> OwnSecret {
+    let name = names::config_map(cluster.name);
+    let map = caches.json("ConfigMap", cluster.namespace, &name);
     if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
         return OwnSecret::without_keys(Presence::Missing);
     }
@@ -130,10 +137,10 @@ fn assumed_auth_secret(observer: &Observer, cluster: ClusterKey<'_>) -> OwnSecre
 
 /// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
 /// namespace share are read again.
-pub(crate) fn forget_secrets(observer: &Observer, namespace: &str, uid: &str) {
-    observer.memory.get(uid, |state| state.auth.take());
-    observer.read_cache.remove_owned(uid);
-    observer.read_cache.remove_shared(namespace);
+pub(crate) fn forget_secrets(reader: &Reader, memory: &Memory, namespace: &str, uid: &str) {
+    memory.get(uid, |state| state.auth.take());
+    reader.cache.remove_owned(uid);
+    reader.cache.remove_shared(namespace);
 }
 
 fn keys(live: Value) -> Option<Keys> {
@@ -180,20 +187,20 @@ mod tests {
             Brokers::new(Access::Direct),
             "cluster.local".to_owned(),
         );
-        let cluster = ClusterKey {
+        let cluster = ObjectKey {
             namespace: "ns",
             name: "x",
             uid: "u",
         };
         assert!(
-            credentials::read_users(&observer, "ns", "logins")
+            credentials::read_users(&observer.reader, "ns", "logins")
                 .await
                 .is_ok()
         );
         assert!(read_auth_secret(&observer, cluster).await.keys.is_some());
-        let held = || observer.read_cache.len();
+        let held = || observer.reader.cache.len();
         assert_eq!(held(), 2);
-        forget_secrets(&observer, "ns", "u");
+        forget_secrets(&observer.reader, &observer.memory, "ns", "u");
         assert_eq!(held(), 0);
         assert!(
             observer

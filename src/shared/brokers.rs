@@ -7,33 +7,33 @@ use k8s_openapi::api::core::v1::Pod;
 use super::auth_secret::Keys;
 use super::credentials::{Credentials, running_credentials};
 use crate::broker::{BrokerAddress, Freshness, Inquiry};
-use crate::k8s::key::ClusterKey;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 
 pub(crate) fn broker_pod(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
     ordinal: u32,
 ) -> Option<Arc<Pod>> {
-    observer
-        .caches
+    caches
         .pods
         .get(cluster.namespace, &names::pod(cluster.name, ordinal))
 }
 
 /// Where a broker is reached: by names alone, never by what a status says.
 pub(crate) fn broker_address(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    settings: &Settings,
+    cluster: ObjectKey<'_>,
     ordinal: u32,
     credentials: &Credentials,
 ) -> BrokerAddress {
     BrokerAddress {
         namespace: cluster.namespace.to_owned(),
         pod: names::pod(cluster.name, ordinal),
-        host: names::host(cluster.name, cluster.namespace, ordinal, &observer.domain),
+        host: names::host(cluster.name, cluster.namespace, ordinal, &settings.domain),
         client_port: names::CLIENT_PORT,
         api_port: names::API_PORT,
         tls: credentials.tls.clone(),
@@ -44,24 +44,35 @@ pub(crate) fn broker_address(
 /// The controller's leader, or else the first broker that runs.
 pub(crate) async fn admin_broker(
     observer: &Observer,
-    cluster: ClusterKey<'_>,
+    cluster: ObjectKey<'_>,
     brokers: u32,
     keys: Option<&Keys>,
 ) -> Option<(BrokerAddress, String)> {
-    let credentials =
-        running_credentials(observer, cluster, keys.and_then(|keys| keys.login.as_ref())).await;
+    let credentials = running_credentials(
+        &observer.caches,
+        &observer.reader,
+        cluster,
+        keys.and_then(|keys| keys.login.as_ref()),
+    )
+    .await;
     let running = |ordinal| {
-        let pod = broker_pod(observer, cluster, ordinal)?;
+        let pod = broker_pod(&observer.caches, cluster, ordinal)?;
         Some((
-            broker_address(observer, cluster, ordinal, &credentials),
+            broker_address(&observer.settings, cluster, ordinal, &credentials),
             pod::incarnation(&pod)?.to_owned(),
         ))
     };
     let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MOST_ORDINALS))
         .filter_map(running)
         .collect();
-    let member =
-        |url: &str| names::ordinal_at(cluster.name, cluster.namespace, url, &observer.domain);
+    let member = |url: &str| {
+        names::ordinal_at(
+            cluster.name,
+            cluster.namespace,
+            url,
+            &observer.settings.domain,
+        )
+    };
     let token = keys.map(|keys| &keys.token);
     // Another broker may lead since they were asked. That shows when the one before refuses a
     // request: then no answer tells of a leader any more, and all brokers are asked anew.

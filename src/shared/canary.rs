@@ -12,8 +12,9 @@ use super::credentials::running_credentials;
 use crate::api::RivvenCluster;
 use crate::api::backup::LocalClusterRef;
 use crate::broker::CanaryTopic;
+use crate::k8s::caches::Caches;
 use crate::k8s::changes::name_of;
-use crate::k8s::key::ClusterKey;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
@@ -56,12 +57,12 @@ pub(crate) fn has_reason(cluster: &RivvenCluster, reasons: &[Reason]) -> bool {
 /// The canary topic on the running broker. `None` also where clients log in, because the operator's
 /// user need not have the right to publish.
 pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Option<CanaryTopic> {
-    let key = ClusterKey::of(cluster);
-    let credentials = running_credentials(observer, key, None).await;
-    let pod = broker_pod(observer, key, 0).filter(|_| credentials.logins.is_empty())?;
+    let key = ObjectKey::of(cluster);
+    let credentials = running_credentials(&observer.caches, &observer.reader, key, None).await;
+    let pod = broker_pod(&observer.caches, key, 0).filter(|_| credentials.logins.is_empty())?;
     Some(CanaryTopic {
         brokers: observer.brokers.clone(),
-        address: broker_address(observer, key, 0, &credentials),
+        address: broker_address(&observer.settings, key, 0, &credentials),
         container_id: pod::incarnation(&pod)?.to_owned(),
         name: canary::topic(key.uid),
     })
@@ -86,19 +87,13 @@ pub(crate) async fn obstacle(observer: &Observer, namespace: &str, name: &str) -
 /// The cluster of a backup or restore. It counts as Ready with one of these `reasons`, because that
 /// is when they are needed.
 pub(crate) fn referred_despite(
-    observer: &Observer,
+    caches: &Caches,
     namespace: &str,
     reference: &LocalClusterRef,
     reasons: &[Reason],
 ) -> Cluster {
-    let found = observer.caches.clusters.get(namespace, &reference.name);
-    let is_needed = found.is_some_and(|found| {
-        found
-            .0
-            .as_ref()
-            .is_ok_and(|cluster| has_reason(cluster, reasons))
-    });
-    match resolve_cluster(observer, namespace, &reference.into()) {
+    let is_needed = caches.is_cluster(namespace, &reference.name, |c| has_reason(c, reasons));
+    match resolve_cluster(caches, namespace, &reference.into()) {
         Cluster::NotReady { uid, .. } if is_needed => Cluster::Ready {
             uid,
             replicates: false,
@@ -121,7 +116,7 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
         .refusal
         .filter(|refusal| refusal.container == topic.container_id)
     {
-        return Err(StepError::Moved(refusal.message));
+        return Err(StepError::conflict(refusal.message));
     }
     let before = topic.find().await;
     let written = write_canary(&ctx.executor, &topic).await;

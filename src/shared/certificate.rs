@@ -9,10 +9,9 @@ use rivven_fsm::cluster::Prerequisite;
 
 use crate::api::TlsSpec;
 use crate::broker::{Certificate, Tls};
-use crate::k8s::key::ClusterKey;
-use crate::k8s::read::read_named;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
-use crate::observer::Observer;
 
 /// How long a certificate that was read counts. Then its Secrets are read again, as it may have
 /// been renewed.
@@ -57,8 +56,8 @@ impl Lack {
 
 /// The certificate that these settings name. `None`: brokers serve none.
 pub(crate) async fn cached_certificate(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     tls: &TlsSpec,
 ) -> Option<Result<Arc<Certificate>, Lack>> {
     let secret = tls.secret(cluster.name)?;
@@ -67,11 +66,11 @@ pub(crate) async fn cached_certificate(
         tls.client_ca_secret_name
     );
     let key = Key::shared(cluster.namespace, what);
-    if let Some(certificate) = observer.read_cache.newer_than(&key, COUNTS) {
+    if let Some(certificate) = reader.cache.newer_than(&key, COUNTS) {
         return Some(Ok(certificate));
     }
     let read = read_certificate(
-        observer,
+        reader,
         cluster.namespace,
         &secret,
         tls.client_ca_secret_name.as_deref(),
@@ -80,22 +79,20 @@ pub(crate) async fn cached_certificate(
     if let Ok(certificate) = &read {
         // As PEM, parsed, and in the TLS configuration.
         let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
-        observer
-            .read_cache
-            .insert(key, Arc::clone(certificate), bytes);
+        reader.cache.insert(key, Arc::clone(certificate), bytes);
     }
     Some(read)
 }
 
 async fn read_certificate(
-    observer: &Observer,
+    reader: &Reader,
     namespace: &str,
     secret: &str,
     clients: Option<&str>,
 ) -> Result<Arc<Certificate>, Lack> {
-    let own = read_secret(observer, namespace, secret).await?;
+    let own = read_secret(reader, namespace, secret).await?;
     let clients = match clients {
-        Some(name) => Some(read_secret(observer, namespace, name).await?),
+        Some(name) => Some(read_secret(reader, namespace, name).await?),
         None => None,
     };
     let value =
@@ -121,14 +118,14 @@ async fn read_certificate(
 }
 
 pub(crate) async fn read_secret(
-    observer: &Observer,
+    reader: &Reader,
     namespace: &str,
     name: &str,
 ) -> Result<Secret, Lack> {
-    if observer.trusts {
+    if reader.plan_only {
         return Err(Lack::Unknown(format!("Secret {name}")));
     }
-    match read_named::<Secret>(observer, namespace, name).await {
+    match reader.get::<Secret>(namespace, name).await {
         Ok(Some(secret)) => Ok(secret),
         Ok(None) => Err(Lack::Missing(format!("Secret {name}"))),
         Err(_) => Err(Lack::Unknown(format!("Secret {name}"))),
@@ -137,11 +134,11 @@ pub(crate) async fn read_secret(
 
 /// How brokers with these settings are connected to. `None`: in plain text.
 pub(crate) async fn client_tls(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     tls: &TlsSpec,
 ) -> Option<Tls> {
-    Some(match cached_certificate(observer, cluster, tls).await? {
+    Some(match cached_certificate(reader, cluster, tls).await? {
         Ok(certificate) => certificate.tls.clone(),
         Err(lack) => Tls::unavailable(lack.words()),
     })

@@ -6,24 +6,24 @@ use rivven_fsm::{Reason, topic as fsm};
 use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus};
 use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{as_reported, capabilities};
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::{Scope, place};
 use crate::names;
-use crate::observer::Observer;
 
 /// The cluster that an object in `namespace` refers to.
 pub(crate) fn resolve_cluster(
-    observer: &Observer,
+    caches: &Caches,
     namespace: &str,
     reference: &ClusterRef,
 ) -> fsm::Cluster {
     let home = reference.target(namespace).0;
     // What the cache has of it may be outdated.
-    if let Some(scope) = observer.caches.progress.unread_in::<RivvenCluster>(home) {
+    if let Some(scope) = caches.progress.unread_in::<RivvenCluster>(home) {
         return fsm::Cluster::Unknown {
             why: format!("the operator cannot read {}", place(&scope)),
         };
     }
-    let Some(found) = observer.caches.clusters.get(home, &reference.name) else {
+    let Some(found) = caches.clusters.get(home, &reference.name) else {
         return fsm::Cluster::Missing;
     };
     let not_ready = |phase: Phase| fsm::Cluster::NotReady {
@@ -64,28 +64,22 @@ pub(crate) fn resolve_cluster(
 /// Where objects of a kind may refer to the cluster of this name and cannot be read: that the
 /// caches have none there does not mean that there is none.
 pub(crate) fn unreadable_scopes<K: Resource<DynamicType = ()>>(
-    observer: &Observer,
+    caches: &Caches,
     home: &str,
     cluster: &str,
 ) -> Vec<Scope> {
-    let mut unread = observer.caches.progress.unread::<K>();
+    let mut unread = caches.progress.unread::<K>();
     unread.retain(|scope| {
         scope
             .as_ref()
-            .is_none_or(|only| may_refer(observer, home, cluster, only))
+            .is_none_or(|only| may_refer(caches, home, cluster, only))
     });
     unread
 }
 
 /// Whether objects of a namespace may refer to the cluster of this name.
-pub(crate) fn may_refer(observer: &Observer, home: &str, cluster: &str, namespace: &str) -> bool {
-    let found = observer.caches.clusters.get(home, cluster);
-    found.is_some_and(|found| {
-        found
-            .0
-            .as_ref()
-            .is_ok_and(|cluster| allows(cluster, namespace))
-    })
+pub(crate) fn may_refer(caches: &Caches, home: &str, cluster: &str, namespace: &str) -> bool {
+    caches.is_cluster(home, cluster, |cluster| allows(cluster, namespace))
 }
 
 /// Whether a cluster does what its topics and connects ask: it is Ready, or all that it waits for

@@ -9,11 +9,12 @@ use serde_json::json;
 use super::certificate::{COUNTS, Lack, client_tls, read_secret};
 use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Tls};
+use crate::k8s::caches::Caches;
 use crate::k8s::compare;
-use crate::k8s::key::ClusterKey;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
-use crate::observer::Observer;
 
 /// How the operator connects to brokers, and as whom.
 #[derive(Default)]
@@ -35,16 +36,16 @@ pub(crate) struct Users {
 /// The users that a Secret holds. It is read again after a while, so that a change of it is
 /// seen.
 pub(crate) async fn read_users(
-    observer: &Observer,
+    reader: &Reader,
     namespace: &str,
     name: &str,
 ) -> Result<Arc<Users>, Lack> {
     let key = Key::shared(namespace, format!("users in {name}"));
-    if let Some(users) = observer.read_cache.newer_than(&key, COUNTS) {
+    if let Some(users) = reader.cache.newer_than(&key, COUNTS) {
         return Ok(users);
     }
-    let before = observer.read_cache.get::<Arc<Users>>(&key);
-    let secret = read_secret(observer, namespace, name).await?;
+    let before = reader.cache.get::<Arc<Users>>(&key);
+    let secret = read_secret(reader, namespace, name).await?;
     let value = |key| {
         text(&secret, key).ok_or_else(|| Lack::Missing(format!("key {key} of Secret {name}")))
     };
@@ -60,8 +61,8 @@ pub(crate) async fn read_users(
         hash: compare::hash(&json!(file)),
         login: known.unwrap_or(login),
     });
-    observer
-        .read_cache
+    reader
+        .cache
         .insert(key, Arc::clone(&users), users.login.bytes());
     Ok(users)
 }
@@ -69,19 +70,19 @@ pub(crate) async fn read_users(
 /// How the brokers of a cluster are spoken to that runs as `spec` says. `kept`: the login that
 /// they took before the Secret was changed, as they read their users when they start.
 pub(crate) async fn credentials_for(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     spec: &RivvenClusterSpec,
     kept: Option<&Login>,
 ) -> Credentials {
-    let tls = client_tls(observer, cluster, &spec.tls).await;
+    let tls = client_tls(reader, cluster, &spec.tls).await;
     let Some(secret) = spec.users() else {
         return Credentials {
             tls,
             logins: Vec::new(),
         };
     };
-    let current = read_users(observer, cluster.namespace, secret)
+    let current = read_users(reader, cluster.namespace, secret)
         .await
         .ok()
         .map(|users| users.login.clone());
@@ -92,13 +93,13 @@ pub(crate) async fn credentials_for(
 
 /// The same for a cluster that another object refers to.
 pub(crate) async fn running_credentials(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     kept: Option<&Login>,
 ) -> Credentials {
     let spec = || {
-        let set = observer
-            .caches
+        let set = caches
             .stateful_sets
             .get(cluster.namespace, &names::stateful_set(cluster.name))?;
         let template = set
@@ -122,7 +123,7 @@ pub(crate) async fn running_credentials(
         .ok()
     };
     match spec() {
-        Some(spec) => credentials_for(observer, cluster, &spec, kept).await,
+        Some(spec) => credentials_for(reader, cluster, &spec, kept).await,
         None => Credentials::default(),
     }
 }

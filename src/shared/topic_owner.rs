@@ -6,26 +6,22 @@ use rivven_fsm::topic as fsm;
 
 use super::cluster_ref::{allows, may_refer};
 use crate::api::{RivvenCluster, RivvenTopic};
+use crate::k8s::caches::Caches;
 use crate::k8s::pod;
 use crate::names;
-use crate::observer::Observer;
 
 /// Whether an object has the say about a topic of this cluster: it made or adopted the topic
 /// there, may still refer to the cluster, and no older object is about the topic.
-pub(crate) fn manages_topic(
-    observer: &Observer,
-    topic: &RivvenTopic,
-    cluster: &RivvenCluster,
-) -> bool {
+pub(crate) fn manages_topic(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
     made_there(topic, cluster)
         && allows(cluster, &topic.namespace().unwrap_or_default())
-        && older_duplicate(observer, topic).is_none()
+        && older_duplicate(caches, topic).is_none()
 }
 
 /// The oldest other object that manages the same topic of the same cluster, if it is older than
 /// this one.
-pub(crate) fn older_duplicate(observer: &Observer, topic: &RivvenTopic) -> Option<String> {
-    let oldest = duplicates(observer, topic)
+pub(crate) fn older_duplicate(caches: &Caches, topic: &RivvenTopic) -> Option<String> {
+    let oldest = duplicates(caches, topic)
         .into_iter()
         .min_by_key(age)
         .filter(|oldest| age(oldest) < age(topic))?;
@@ -38,8 +34,8 @@ pub(crate) fn older_duplicate(observer: &Observer, topic: &RivvenTopic) -> Optio
 
 /// Who takes the topic over when this object goes. Nobody of another namespace gets its records
 /// unasked.
-pub(crate) fn successor(observer: &Observer, topic: &RivvenTopic) -> Option<fsm::Heir> {
-    let mut rivals = duplicates(observer, topic);
+pub(crate) fn successor(caches: &Caches, topic: &RivvenTopic) -> Option<fsm::Heir> {
+    let mut rivals = duplicates(caches, topic);
     rivals.retain(|rival| rival.namespace() == topic.namespace());
     let heir = rivals.into_iter().min_by_key(age)?;
     Some(fsm::Heir {
@@ -50,30 +46,23 @@ pub(crate) fn successor(observer: &Observer, topic: &RivvenTopic) -> Option<fsm:
 
 /// The other objects about the same topic of the same cluster, but those that are being
 /// deleted.
-fn duplicates(observer: &Observer, topic: &RivvenTopic) -> Vec<RivvenTopic> {
+fn duplicates(caches: &Caches, topic: &RivvenTopic) -> Vec<RivvenTopic> {
     let key = |t: &RivvenTopic| {
         let own = t.namespace().unwrap_or_default();
         let (home, cluster) = t.spec.cluster_ref.target(&own);
         (home.to_owned(), cluster.to_owned(), t.topic_name())
     };
     let wanted = key(topic);
-    observer
-        .caches
+    caches
         .topic_names
         .others(topic)
         .into_iter()
-        .filter_map(|(namespace, name)| {
-            observer
-                .caches
-                .topics
-                .get(&namespace, &name)?
-                .at_least_outline()
-        })
+        .filter_map(|(namespace, name)| caches.topics.get(&namespace, &name)?.at_least_outline())
         .filter(|other| other.metadata.deletion_timestamp.is_none() && key(other) == wanted)
         // Who may not refer to the cluster manages nothing there.
         .filter(|other| {
             may_refer(
-                observer,
+                caches,
                 &wanted.0,
                 &wanted.1,
                 &other.namespace().unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! The steps of a topic.
 
+use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt};
 use rivven_fsm::topic::{Heir, Step};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use crate::broker::{self, BrokerAddress, Brokers};
 use crate::k8s::remembered;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
+use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
 
 /// Runs one step of a topic. The answer is what was done, for a person.
@@ -95,7 +96,7 @@ pub(crate) async fn topic_step(
             }
             // Somebody made it between our look and our call.
             Err(if error.is_already_exists() {
-                StepError::Moved(error.to_string())
+                StepError::conflict(error.to_string())
             } else {
                 error.into()
             })
@@ -166,21 +167,10 @@ async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Resul
         names::TOPIC_MARK: mark(names::TOPIC_MARK),
         names::TOPIC_MADE_AT: mark(names::TOPIC_MADE_AT),
     });
-    let api = Api::<RivvenTopic>::namespaced(
-        executor.client.clone(),
-        &topic.namespace().unwrap_or_default(),
-    );
+    let api = executor.api::<RivvenTopic>(&topic.namespace().unwrap_or_default());
     let patch = Patch::Merge(json!({ "metadata": { "uid": to.uid, "annotations": annotations } }));
-    match api
-        .patch_metadata(&to.name, &PatchParams::default(), &patch)
-        .await
-    {
-        // It went as well, and the next look sees that.
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            Err(StepError::Moved(status.message))
-        }
-        done => Ok(done.map(drop)?),
-    }
+    let params = PatchParams::default();
+    conflict_if_gone(api.patch_metadata(&to.name, &params, &patch).await)
 }
 
 /// Takes the mark back.

@@ -8,8 +8,10 @@ use rivven_fsm::topic::{self as fsm, Acls};
 
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Token, TopicState, capabilities_of};
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::place;
-use crate::k8s::key::ClusterKey;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::has_finalizer;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
@@ -51,11 +53,11 @@ pub(crate) async fn observe_topic(
     topic: &RivvenTopic,
     recorded: Option<rivven_fsm::Phase>,
 ) -> TopicView {
-    let (requested, older) = (topic.requested(), older_duplicate(observer, topic));
+    let (requested, older) = (topic.requested(), older_duplicate(&observer.caches, topic));
     let reference = &topic.spec.cluster_ref;
     let namespace = topic.namespace().unwrap_or_default();
     let (home, cluster_name) = reference.target(&namespace);
-    let cluster = resolve_cluster(observer, &namespace, reference);
+    let cluster = resolve_cluster(&observer.caches, &namespace, reference);
     let ready = ready_cluster(observer, home, cluster_name, &cluster).await;
     let is_asked = requested.problems.is_empty() && older.is_none();
     let (reported, state) = match &ready {
@@ -63,7 +65,7 @@ pub(crate) async fn observe_topic(
         _ => (fsm::Reported::NotAsked, None),
     };
     let acls = if ready.is_some() {
-        acl_state(observer, topic)
+        acl_state(&observer.caches, topic)
     } else {
         fsm::Acls::None
     };
@@ -77,24 +79,21 @@ pub(crate) async fn observe_topic(
             requested_at: pod::time(at),
             delete_topic: topic.spec.delete_on_remove,
         }),
-        finalizer: topic
-            .finalizers()
-            .iter()
-            .any(|name| name == names::FINALIZER),
+        finalizer: has_finalizer(topic),
         mark: topic.annotations().get(names::TOPIC_MARK).cloned(),
         adopt: topic
             .annotations()
             .get(names::ADOPT_TOPIC)
             .is_some_and(|value| value == "true"),
         adoptable: home == namespace
-            || is_adoptable(observer, home, cluster_name, &topic.topic_name()),
-        unread: unreadable_scopes::<RivvenTopic>(observer, home, cluster_name)
+            || is_adoptable(&observer.caches, home, cluster_name, &topic.topic_name()),
+        unread: unreadable_scopes::<RivvenTopic>(&observer.caches, home, cluster_name)
             .first()
             .map(place),
         requested,
         cluster,
         older,
-        heir: deletion.and_then(|_| successor(observer, topic)),
+        heir: deletion.and_then(|_| successor(&observer.caches, topic)),
         reported,
         acls,
     };
@@ -128,7 +127,7 @@ async fn ready_cluster<'a>(
     else {
         return None;
     };
-    let key = ClusterKey {
+    let key = ObjectKey {
         namespace: home,
         name,
         uid,
@@ -217,8 +216,8 @@ async fn describe_topic(
 
 /// Whether the owner of a cluster lets objects of other namespaces take over a topic. Who has
 /// named none gives them all, as earlier releases did.
-fn is_adoptable(observer: &Observer, home: &str, cluster: &str, topic: &str) -> bool {
-    let found = observer.caches.clusters.get(home, cluster);
+fn is_adoptable(caches: &Caches, home: &str, cluster: &str, topic: &str) -> bool {
+    let found = caches.clusters.get(home, cluster);
     let named = found.as_ref().and_then(|found| {
         found
             .0
@@ -231,10 +230,10 @@ fn is_adoptable(observer: &Observer, home: &str, cluster: &str, topic: &str) -> 
 }
 
 /// Whether the access rules of a topic whose cluster is Ready are in force.
-pub(super) fn acl_state(observer: &Observer, topic: &RivvenTopic) -> Acls {
+pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
     let own = topic.namespace().unwrap_or_default();
     let (home, cluster_name) = topic.spec.cluster_ref.target(&own);
-    let found = observer.caches.clusters.get(home, cluster_name);
+    let found = caches.clusters.get(home, cluster_name);
     let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
         return Acls::None;
     };
@@ -242,8 +241,7 @@ pub(super) fn acl_state(observer: &Observer, topic: &RivvenTopic) -> Acls {
         return Acls::None;
     }
     let (map, name) = (
-        observer
-            .caches
+        caches
             .config_maps
             .get(home, &names::config_map(cluster_name)),
         topic.topic_name(),

@@ -114,7 +114,7 @@ impl Told {
             .map(|topic| crate::text::plain(&topic.name_any()))
             .collect();
         let observer =
-            Observer::new(server.client.clone(), caches, brokers, DOMAIN.to_owned()).trusting();
+            Observer::new(server.client.clone(), caches, brokers, DOMAIN.to_owned()).plan_only();
         Ok(Self {
             observer,
             single,

@@ -39,9 +39,7 @@ pub(super) async fn at_leader(
         members::leader(&view.observation).and_then(member),
         &view.token,
     ) else {
-        return Err(StepError::Moved(
-            "no broker leads the controller".to_owned(),
-        ));
+        return Err(StepError::conflict("no broker leads the controller"));
     };
     let nodes = |ordinals: &[u32]| -> Vec<String> {
         ordinals.iter().map(|o| names::pod(cluster, *o)).collect()

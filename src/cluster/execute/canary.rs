@@ -1,7 +1,7 @@
 //! The writes for the canary topic.
 
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use rivven_fsm::cluster::canary::{self, State};
 use serde_json::json;
 
@@ -27,11 +27,12 @@ pub(super) async fn create_canary(
     if recorded(cluster).created {
         // Closes the race with a watch that is behind: the topic may be missing because another
         // container has started on an empty volume.
-        let live = Api::<Pod>::namespaced(executor.client.clone(), &address.namespace)
+        let live = executor
+            .api::<Pod>(&address.namespace)
             .get_opt(&address.pod)
             .await?;
         if live.as_ref().and_then(pod::incarnation) != Some(container) {
-            return Err(StepError::Moved("the broker has restarted".to_owned()));
+            return Err(StepError::conflict("the broker has restarted"));
         }
     }
     let topic = CanaryTopic {
@@ -44,7 +45,7 @@ pub(super) async fn create_canary(
     topic
         .create()
         .await
-        .map_err(|error| StepError::Moved(error.to_string()))?;
+        .map_err(|error| StepError::conflict(error.to_string()))?;
     Ok(format!("topic {} created", topic.name))
 }
 

@@ -7,8 +7,8 @@ mod races;
 use chrono::SecondsFormat;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PropagationPolicy};
-use kube::{Api, ResourceExt};
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::canary::State;
 use rivven_fsm::cluster::{Object, Restored, quantity};
@@ -23,7 +23,7 @@ use super::{moves, rejections};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::pod::APPLICATION;
-use crate::k8s::write::apply::{self, random_hex};
+use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
@@ -84,10 +84,7 @@ async fn run_step(
             .map(|()| "finalizer removed".to_owned()),
         Step::Apply(object) => apply_object(executor, view, *object).await,
         Step::DeleteObject { object, uid } => {
-            let live = view.live.get(object).unwrap_or(&Value::Null);
-            apply::delete(&executor.client, live, uid).await?;
-            let name = live["metadata"]["name"].as_str().unwrap_or_default();
-            Ok(format!("{} {name} deleted", object.kind()))
+            delete_owned(executor, view.live.get(object), uid).await
         }
         Step::CreateVolume => executor.write(view.volume.as_ref(), None, None).await,
         Step::ReleaseVolume {
@@ -172,7 +169,7 @@ async fn run_step(
             ))
         }
         Step::TryExpansion { claim, uid, bytes } => {
-            let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), &namespace);
+            let api = executor.api::<PersistentVolumeClaim>(&namespace);
             let patch = json!({
                 "metadata": { "uid": uid },
                 "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
@@ -381,7 +378,7 @@ pub(super) fn remember_outcome(
             if error.is_refusal() =>
         {
             rejections::record_size(&executor.memory, uid, *bytes, error.to_string());
-            Err(StepError::Noted(error.to_string()))
+            Err(error.into_remembered_rejection())
         }
         (RestartPod { uid, .. }, Err(StepError::Held(words))) => {
             rejections::record_eviction(&executor.memory, uid, words.clone());

@@ -1,7 +1,7 @@
 //! Reads volume claims from the API server before a step that a stale cache must not cause.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use rivven_fsm::cluster::{Step, quantity};
 
 use crate::cluster::observe::ClusterView;
@@ -19,14 +19,14 @@ pub(super) async fn ensure_claims_not_deleted(
 ) -> Result<(), StepError> {
     let brokers = view.observation.brokers.iter();
     let stopped = brokers.filter(|broker| broker.pod.is_some() && step.stops(broker.ordinal));
-    let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), namespace);
+    let api = executor.api::<PersistentVolumeClaim>(namespace);
     for claim in stopped
         .filter_map(|broker| broker.claim.as_ref())
         .filter(|claim| !claim.deleting)
     {
         let live = api.get_metadata_opt(&claim.name).await?;
         if live.is_some_and(|live| live.metadata.deletion_timestamp.is_some()) {
-            return Err(StepError::Moved(format!(
+            return Err(StepError::conflict(format!(
                 "volume claim {} was deleted",
                 claim.name
             )));
@@ -49,12 +49,12 @@ pub(super) async fn ensure_size_not_requested(
         // It is asked for once more, as a person has changed the request or it was refused.
         return Ok(());
     }
-    let api = Api::<PersistentVolumeClaim>::namespaced(executor.client.clone(), namespace);
+    let api = executor.api::<PersistentVolumeClaim>(namespace);
     let live = api.get_metadata_opt(claim).await?;
     let asked = live.and_then(|live| live.annotations().get(names::ASKED).cloned());
     if asked == Some(bytes.to_string()) {
         let size = quantity(bytes);
-        return Err(StepError::Moved(format!(
+        return Err(StepError::conflict(format!(
             "{size} was asked for of volume claim {claim} already"
         )));
     }

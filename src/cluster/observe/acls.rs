@@ -11,9 +11,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::memory::CollectedAcls;
+use crate::k8s::caches::Caches;
+use crate::memory::{CollectedAcls, Memory};
 use crate::names;
-use crate::observer::Observer;
 use crate::shared::acls::{self, Rules};
 use crate::shared::cluster_ref::unreadable_scopes;
 use crate::shared::topic_owner::{made_there, manages_topic};
@@ -33,10 +33,14 @@ pub fn is_accepted(topic: &RivvenTopic) -> bool {
 }
 
 /// Puts the access rules of all topics of a cluster into its ConfigMap.
-pub(super) fn add_acls(observer: &Observer, cluster: &RivvenCluster, desired: &mut Value) {
+pub(super) fn add_acls(
+    caches: &Caches,
+    memory: &Memory,
+    cluster: &RivvenCluster,
+    desired: &mut Value,
+) {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let live = observer
-        .caches
+    let live = caches
         .config_maps
         .get(&namespace, &names::config_map(&name));
     let before = live
@@ -48,32 +52,30 @@ pub(super) fn add_acls(observer: &Observer, cluster: &RivvenCluster, desired: &m
         .flatten()
         .filter_map(|(_, text)| text.as_str());
     let (uid, generation) = (cluster.uid().unwrap_or_default(), cluster.meta().generation);
-    let recent = observer.memory.get(&uid, |state| state.acls.clone());
+    let recent = memory.get(&uid, |state| state.acls.clone());
     let recent =
         recent.filter(|acls| acls.generation == generation && acls.at.elapsed() < GATHERED_FOR);
     let collected = recent.unwrap_or_else(|| {
         Arc::new(CollectedAcls {
-            rules: collect_acls(observer, cluster, before.map_or("", String::as_str)),
+            rules: collect_acls(caches, cluster, before.map_or("", String::as_str)),
             generation,
             at: Instant::now(),
         })
     });
     let file = acls::file(&collected.rules, others.map(str::len).sum());
-    observer
-        .memory
-        .update(&uid, |state| state.acls = Some(collected));
+    memory.update(&uid, |state| state.acls = Some(collected));
     desired["data"][names::ACLS_KEY] = Value::String(file);
 }
 
 /// Of a topic whose spec is refused, or was not looked at yet, the rules stay as they are
 /// `written`: a number of partitions that cannot be must not cut its clients off. So they do
 /// where the object that says them cannot be read.
-fn collect_acls(observer: &Observer, cluster: &RivvenCluster, written: &str) -> Rules {
+fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rules {
     let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let all_read = unreadable_scopes::<RivvenTopic>(observer, &home, &name).is_empty();
+    let all_read = unreadable_scopes::<RivvenTopic>(caches, &home, &name).is_empty();
     let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
-    for (namespace, name) in observer.caches.topic_names.of(Some((&home, &name))) {
-        let Some(found) = observer.caches.topics.get(&namespace, &name) else {
+    for (namespace, name) in caches.topic_names.of(Some((&home, &name))) {
+        let Some(found) = caches.topics.get(&namespace, &name) else {
             continue;
         };
         let topic = found.unpack();
@@ -86,7 +88,7 @@ fn collect_acls(observer: &Observer, cluster: &RivvenCluster, written: &str) -> 
             continue;
         };
         let name = topic.topic_name();
-        if !manages_topic(observer, &topic, cluster) {
+        if !manages_topic(caches, &topic, cluster) {
             // Its earlier rules are not kept for an object that cannot be read.
             known.insert(name);
             continue;

@@ -9,10 +9,11 @@ use rivven_fsm::cluster as fsm;
 use super::external::external_access;
 use super::stored::Stored;
 use crate::broker::{BrokerAddress, Freshness, Inquiry, Member, Token};
-use crate::k8s::key::ClusterKey;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 use crate::shared::auth_secret::{OwnSecret, read_auth_secret};
 use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::credentials::{Credentials, credentials_for};
@@ -29,7 +30,7 @@ pub(super) struct Reported {
 
 /// How the brokers of one cluster are asked.
 struct Question<'a> {
-    cluster: ClusterKey<'a>,
+    cluster: ObjectKey<'a>,
     credentials: &'a Credentials,
     /// How old answers may be, as long as every broker is well.
     freshness: Freshness,
@@ -41,7 +42,7 @@ struct Question<'a> {
 
 pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> Reported {
     let (cluster, running) = (stored.key, stored.running());
-    let mut brokers = list_brokers(observer, cluster, running.spec.replicas);
+    let mut brokers = list_brokers(&observer.caches, cluster, running.spec.replicas);
     let serves = stored.deletion().is_none() && stored.history.accepted.is_some();
     let secret = if serves {
         Some(read_auth_secret(observer, cluster).await)
@@ -51,7 +52,7 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     let keys = secret.as_ref().and_then(|secret| secret.keys.as_ref());
     let login = keys.and_then(|keys| keys.login.as_ref());
     let credentials = if serves {
-        credentials_for(observer, cluster, &running.spec, login).await
+        credentials_for(&observer.reader, cluster, &running.spec, login).await
     } else {
         Credentials::default()
     };
@@ -85,18 +86,16 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
 }
 
 /// Every broker that should exist, or of which a pod or a claim does.
-fn list_brokers(observer: &Observer, cluster: ClusterKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
+fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
     let belongs = |labels: &BTreeMap<String, String>| {
         labels
             .get(names::CLUSTER)
             .is_some_and(|of| of == cluster.name)
     };
-    let pods = observer
-        .caches
+    let pods = caches
         .pods
         .select(cluster.namespace, |pod| belongs(pod.labels()));
-    let claims = observer
-        .caches
+    let claims = caches
         .claims
         .select(cluster.namespace, |claim| belongs(claim.labels()));
     let mut ordinals: BTreeSet<u32> = (0..replicas).collect();
@@ -110,14 +109,13 @@ fn list_brokers(observer: &Observer, cluster: ClusterKey<'_>, replicas: u32) -> 
     }));
     ordinals
         .into_iter()
-        .map(|ordinal| cached_broker(observer, cluster, ordinal))
+        .map(|ordinal| cached_broker(caches, cluster, ordinal))
         .collect()
 }
 
-fn cached_broker(observer: &Observer, cluster: ClusterKey<'_>, ordinal: u32) -> fsm::Broker {
-    let pod = broker_pod(observer, cluster, ordinal);
-    let claim = observer
-        .caches
+fn cached_broker(caches: &Caches, cluster: ObjectKey<'_>, ordinal: u32) -> fsm::Broker {
+    let pod = broker_pod(caches, cluster, ordinal);
+    let claim = caches
         .claims
         .get(cluster.namespace, &names::claim(cluster.name, ordinal));
     fsm::Broker {
@@ -126,7 +124,7 @@ fn cached_broker(observer: &Observer, cluster: ClusterKey<'_>, ordinal: u32) -> 
         missing: fsm::MissingPod::Expected,
         answer: fsm::Answer::NotAsked,
         claim: claim.map(|claim| pod::claim(&claim, cluster.uid)),
-        external: external_access(observer, cluster, ordinal, pod.as_deref()),
+        external: external_access(caches, cluster, ordinal, pod.as_deref()),
     }
 }
 
@@ -163,14 +161,14 @@ async fn query_each(
     freshness: Freshness,
     brokers: &mut [fsm::Broker],
 ) {
-    let ClusterKey {
+    let ObjectKey {
         namespace, name, ..
     } = question.cluster;
-    let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.domain);
+    let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.settings.domain);
     let token = question.token;
     let can_answer = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
     let answers = brokers.iter().map(|broker| async move {
-        let found = broker_pod(observer, question.cluster, broker.ordinal);
+        let found = broker_pod(&observer.caches, question.cluster, broker.ordinal);
         let incarnation = found.as_deref().and_then(pod::incarnation);
         let (Some(pod), Some(incarnation)) = (
             broker.pod.as_ref().filter(|pod| can_answer(pod)),
@@ -179,7 +177,7 @@ async fn query_each(
             return fsm::Answer::NotAsked;
         };
         let address = broker_address(
-            observer,
+            &observer.settings,
             question.cluster,
             broker.ordinal,
             question.credentials,
@@ -233,7 +231,7 @@ async fn query_partitions(
         .iter()
         .filter(|broker| is_healthy(broker))
         .max_by_key(preference);
-    let pod = asked.and_then(|broker| broker_pod(observer, cluster, broker.ordinal));
+    let pod = asked.and_then(|broker| broker_pod(&observer.caches, cluster, broker.ordinal));
     let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::incarnation))
     else {
         return fsm::Partitions::Unknown {
@@ -247,7 +245,12 @@ async fn query_partitions(
     } else {
         question.freshness.max(Freshness::Recent)
     };
-    let address = broker_address(observer, cluster, asked.ordinal, question.credentials);
+    let address = broker_address(
+        &observer.settings,
+        cluster,
+        asked.ordinal,
+        question.credentials,
+    );
     let ordinal = |node: &str| names::ordinal(cluster.name, node);
     observer
         .brokers
@@ -266,12 +269,12 @@ async fn login_refusals(
         return refusals;
     }
     for broker in brokers {
-        let pod = broker_pod(observer, question.cluster, broker.ordinal);
+        let pod = broker_pod(&observer.caches, question.cluster, broker.ordinal);
         let Some(incarnation) = pod.as_deref().and_then(pod::incarnation) else {
             continue;
         };
         let address = broker_address(
-            observer,
+            &observer.settings,
             question.cluster,
             broker.ordinal,
             question.credentials,
@@ -284,8 +287,8 @@ async fn login_refusals(
 
 /// Every broker up to the last of these, by ordinal, as a member of the cluster.
 pub(super) fn list_members(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    settings: &Settings,
+    cluster: ObjectKey<'_>,
     credentials: &Credentials,
     brokers: &[fsm::Broker],
 ) -> Vec<(Member, BrokerAddress)> {
@@ -295,7 +298,7 @@ pub(super) fn list_members(
             cluster.name,
             cluster.namespace,
             ordinal,
-            &observer.domain,
+            &settings.domain,
             credentials.tls.is_some(),
         ),
     };
@@ -308,7 +311,7 @@ pub(super) fn list_members(
         .map(|ordinal| {
             (
                 member(ordinal),
-                broker_address(observer, cluster, ordinal, credentials),
+                broker_address(settings, cluster, ordinal, credentials),
             )
         })
         .collect()
@@ -326,8 +329,8 @@ impl Question<'_> {
 }
 
 /// What a person can do about brokers that run with another token than the Secret has.
-fn token_remedy(cluster: ClusterKey<'_>) -> String {
-    let ClusterKey {
+fn token_remedy(cluster: ObjectKey<'_>) -> String {
+    let ObjectKey {
         namespace, name, ..
     } = cluster;
     format!(

@@ -5,7 +5,7 @@ use rivven_fsm::cluster::canary::{Canary, Probe};
 use rivven_fsm::cluster::{Observation, Partitions};
 
 use crate::api::{RivvenBackup, RivvenCluster};
-use crate::k8s::key::ClusterKey;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
@@ -17,7 +17,7 @@ pub(crate) async fn observe(
     cluster: &RivvenCluster,
     seen: &Observation,
 ) -> Canary {
-    let key = ClusterKey::of(cluster);
+    let key = ObjectKey::of(cluster);
     let mut canary = Canary::default();
     (canary.namespace, canary.name) = (key.namespace.to_owned(), key.name.to_owned());
     canary.recorded = recorded(cluster);
@@ -32,7 +32,7 @@ pub(crate) async fn observe(
         && seen.deletion.is_none()
         && let Some(target) = topic(observer, cluster).await
     {
-        let started_at = broker_pod(observer, key, 0)
+        let started_at = broker_pod(&observer.caches, key, 0)
             .as_deref()
             .and_then(pod::started_at);
         let (topic, refusal) = target.find().await;

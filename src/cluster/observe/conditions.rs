@@ -5,26 +5,28 @@ use rivven_fsm::cluster::Observation;
 use rivven_fsm::retention::Enforcement;
 
 use crate::api::{RivvenCluster, RivvenTopic};
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::place;
-use crate::k8s::key::ClusterKey;
-use crate::observer::Observer;
+use crate::k8s::key::ObjectKey;
+use crate::memory::Memory;
+use crate::observer::Settings;
 use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
 use crate::shared::cluster_ref::unreadable_scopes;
 
 /// What is told of a cluster's retention, where it is the operator's to enforce.
 pub(crate) fn retention_status(
-    observer: &Observer,
+    caches: &Caches,
+    memory: &Memory,
     cluster: &RivvenCluster,
     observed: &Observation,
 ) -> Option<Enforcement> {
     let able = &observed.capabilities;
-    let spec = accepted_spec(observer, ClusterKey::of(cluster)).filter(|_| is_ours(able))?;
-    let told = observer
-        .memory
+    let spec = accepted_spec(caches, ObjectKey::of(cluster)).filter(|_| is_ours(able))?;
+    let told = memory
         .get(&cluster.uid()?, |state| state.retention_result.clone())
         .unwrap_or_default();
     let failure = told.failure.or_else(|| {
-        let unread = unreadable_scopes::<RivvenTopic>(observer, &cluster.namespace()?, &cluster.name_any());
+        let unread = unreadable_scopes::<RivvenTopic>(caches, &cluster.namespace()?, &cluster.name_any());
         let place = place(unread.first()?);
         Some(format!(
             "a RivvenTopic in {place} may manage a topic that no other does, and the operator cannot read it"
@@ -40,8 +42,12 @@ pub(crate) fn retention_status(
 }
 
 /// What the spec in force asks for although this installation does not allow it.
-pub(crate) fn not_allowed_in_force(observer: &Observer, cluster: &RivvenCluster) -> Vec<String> {
-    let spec = accepted_spec(observer, ClusterKey::of(cluster));
-    spec.map(|spec| observer.allowed.refused_of_cluster(&spec))
+pub(crate) fn not_allowed_in_force(
+    caches: &Caches,
+    settings: &Settings,
+    cluster: &RivvenCluster,
+) -> Vec<String> {
+    let spec = accepted_spec(caches, ObjectKey::of(cluster));
+    spec.map(|spec| settings.allowed.refused_of_cluster(&spec))
         .unwrap_or_default()
 }

@@ -3,9 +3,9 @@
 use kube::ResourceExt;
 
 use crate::api::{RivvenConnect, RivvenTopic};
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::place;
-use crate::k8s::key::ClusterKey;
-use crate::observer::Observer;
+use crate::k8s::key::ObjectKey;
 use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
 
 /// How many are named. A status that takes more than the API server stores would hold the deletion
@@ -14,13 +14,12 @@ const NAMED: usize = 10;
 
 /// Topics and connects that refer to a cluster, and may, as `Kind namespace/name`, and where
 /// there may be more that cannot be read.
-pub(super) fn list_dependents(observer: &Observer, cluster: ClusterKey<'_>) -> Vec<String> {
+pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<String> {
     let target = (cluster.namespace, cluster.name);
-    let may = |namespace: &str| may_refer(observer, cluster.namespace, cluster.name, namespace);
-    let mut topics = observer.caches.topic_names.of(Some(target));
-    topics.retain(|(namespace, name)| {
-        may(namespace) && observer.caches.topics.get(namespace, name).is_some()
-    });
+    let may = |namespace: &str| may_refer(caches, cluster.namespace, cluster.name, namespace);
+    let mut topics = caches.topic_names.of(Some(target));
+    topics
+        .retain(|(namespace, name)| may(namespace) && caches.topics.get(namespace, name).is_some());
     let topics = topics
         .iter()
         .map(|(namespace, name)| format!("RivvenTopic {namespace}/{name}"));
@@ -32,8 +31,7 @@ pub(super) fn list_dependents(observer: &Observer, cluster: ClusterKey<'_>) -> V
             .target(connect.metadata.namespace.as_deref().unwrap_or_default())
             == target
     };
-    let mut connects = observer
-        .caches
+    let mut connects = caches
         .connects
         .select_all(|connect| connect.0.as_ref().is_ok_and(refers));
     connects.retain(|connect| may(&connect.namespace().unwrap_or_default()));
@@ -52,9 +50,9 @@ pub(super) fn list_dependents(observer: &Observer, cluster: ClusterKey<'_>) -> V
         all.truncate(NAMED);
         all.push(format!("{others} more"));
     }
-    let mut unread = unreadable_scopes::<RivvenTopic>(observer, cluster.namespace, cluster.name);
+    let mut unread = unreadable_scopes::<RivvenTopic>(caches, cluster.namespace, cluster.name);
     unread.extend(unreadable_scopes::<RivvenConnect>(
-        observer,
+        caches,
         cluster.namespace,
         cluster.name,
     ));

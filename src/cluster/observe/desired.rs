@@ -11,12 +11,13 @@ use super::acls::add_acls;
 use super::admission::Chosen;
 use super::brokers::Reported;
 use super::history::{self, Revision};
-use super::live::cached_cluster_object;
+use super::live::cached_object;
 use super::stored::Stored;
 use super::upgrade::UpgradeFrom;
 use crate::api::quantity::bytes;
 use crate::cluster::render;
-use crate::k8s::key::ClusterKey;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::merge;
 use crate::k8s::pod::RESTARTED;
 use crate::names;
@@ -52,7 +53,7 @@ pub(super) fn render_desired(
     let input = revision.input(&input);
 
     let mut objects = render::cluster_of(revision.generation, &input);
-    objects.retain(|object, _| observer.allowed.has(*object));
+    objects.retain(|object, _| observer.settings.allowed.has(*object));
     let proven = stored.history.proven_then(
         revision,
         &input,
@@ -79,7 +80,7 @@ pub(super) fn render_desired(
     if let Some(set) = objects.get_mut(&Object::StatefulSet) {
         adjust(set, revision, stored, reported, chosen.storage_bytes);
         if remains.is_none()
-            && let Some(at) = restarted_by_kubectl(observer, stored, reported)
+            && let Some(at) = restarted_by_kubectl(&observer.caches, stored, reported)
         {
             set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
         }
@@ -108,7 +109,7 @@ pub(super) fn render_desired(
         && input.capabilities.acls
         && input.spec.auth.enabled
     {
-        add_acls(observer, stored.cluster, map);
+        add_acls(&observer.caches, &observer.memory, stored.cluster, map);
     }
     let risks = revision.risks(&input);
     let restart = restart_command(input.namespace, input.name);
@@ -122,7 +123,7 @@ pub(super) fn render_desired(
 /// the StatefulSet away from around them. The next one would restart them again if it did not
 /// say the same.
 fn restarted_by_kubectl(
-    observer: &Observer,
+    caches: &Caches,
     stored: &Stored<'_>,
     reported: &Reported,
 ) -> Option<String> {
@@ -130,18 +131,18 @@ fn restarted_by_kubectl(
         .brokers
         .iter()
         .filter(|_| stored.live_set.is_none());
-    let pods = brokers.filter_map(|broker| broker_pod(observer, stored.key, broker.ordinal));
+    let pods = brokers.filter_map(|broker| broker_pod(caches, stored.key, broker.ordinal));
     pods.filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
         .max()
 }
 
 /// The namespace of the operator's pod. A program that only plans is no operator, and takes what
 /// the operator wrote last.
-fn operator_namespace(observer: &Observer, cluster: ClusterKey<'_>) -> Option<Arc<str>> {
-    if !observer.trusts {
-        return observer.home.clone();
+fn operator_namespace(observer: &Observer, cluster: ObjectKey<'_>) -> Option<Arc<str>> {
+    if !observer.reader.plan_only {
+        return observer.settings.namespace.clone();
     }
-    let policy = cached_cluster_object(observer, cluster, Object::NetworkPolicy).ok()??;
+    let policy = cached_object(&observer.caches, cluster, Object::NetworkPolicy)?;
     render::operator_of(&policy).map(Arc::from)
 }
 

@@ -9,21 +9,20 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::{External, Object, Presence};
 use serde_json::Value;
 
-use super::live::cached_cluster_object;
-use crate::k8s::error::ObserveError;
-use crate::k8s::key::ClusterKey;
+use super::live::cached_object;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership;
 use crate::names;
-use crate::observer::Observer;
 
 /// The Service of a broker for clients from outside, if it is ours.
 pub(super) fn external_access(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
     ordinal: u32,
     pod: Option<&Pod>,
 ) -> Option<External> {
-    let service = observer.caches.services.get(
+    let service = caches.services.get(
         cluster.namespace,
         &names::external_service(cluster.name, ordinal),
     )?;
@@ -37,14 +36,13 @@ pub(super) fn external_access(
 /// left to the garbage collector, for looking for every Service that might be there would make
 /// an idle operator talk. A broker that leaves keeps its Service until it is gone: `stays`.
 pub(super) fn surplus_external_objects(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
     wanted: &BTreeMap<Object, Value>,
     stays: impl Fn(u32) -> bool,
-) -> Result<BTreeMap<Object, Value>, ObserveError> {
+) -> BTreeMap<Object, Value> {
     let ordinal = |service: &Service| names::external_ordinal(cluster.name, &service.name_any());
-    let services = observer
-        .caches
+    let services = caches
         .services
         .select(cluster.namespace, |service| ordinal(service).is_some());
     let ordinals = services
@@ -59,13 +57,13 @@ pub(super) fn surplus_external_objects(
         let found = if wanted.contains_key(&object) {
             None
         } else {
-            cached_cluster_object(observer, cluster, object)?
+            cached_object(caches, cluster, object)
         };
         let own =
             found.filter(|found| ownership::ownership(found, cluster.uid) == Presence::Current);
         unwanted.extend(own.map(|found| (object, found)));
     }
-    Ok(unwanted)
+    unwanted
 }
 
 /// Where a broker is reached from outside, as its Service tells and, where the broker's node lets

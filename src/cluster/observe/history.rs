@@ -14,6 +14,7 @@ use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render::{self, Generation};
 use crate::k8s::compare;
 use crate::names;
+use crate::shared::accepted_spec::is_within_limits;
 
 /// A rollout that was halted, as it stands in the annotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,14 +54,6 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// No schema checks an annotation, and the work of a reconcile grows with these numbers.
-    fn is_within_limits(&self) -> bool {
-        let windows = &self.spec.maintenance_windows;
-        (1..=99).contains(&self.spec.replicas)
-            && windows.len() <= 16
-            && windows.iter().all(|window| window.schedule.len() <= 512)
-    }
-
     /// What the brokers can do, or what is wrong with the annotation.
     pub(super) fn check(&self) -> Result<Capabilities, String> {
         capabilities_of(
@@ -146,7 +139,7 @@ impl Revision {
 #[derive(Default)]
 pub(crate) struct History {
     /// The revision that was in force when the StatefulSet was last written.
-    pub(crate) accepted: Option<Revision>,
+    pub(super) accepted: Option<Revision>,
     /// The last revision that every broker ran well on.
     pub(super) proven: Option<Revision>,
     halt: Option<Halt>,
@@ -158,7 +151,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn of(set: &Value) -> Self {
+    pub(super) fn of(set: &Value) -> Self {
         fn read<T: serde::de::DeserializeOwned>(set: &Value, annotation: &str) -> Option<T> {
             let text = set
                 .pointer("/metadata/annotations")?
@@ -166,9 +159,10 @@ impl History {
                 .as_str()?;
             serde_json::from_str(text).ok()
         }
+        let is_valid = |revision: &Revision| is_within_limits(&revision.spec);
         Self {
-            accepted: read(set, names::ACCEPTED_SPEC).filter(Revision::is_within_limits),
-            proven: read(set, names::PROVEN_SPEC).filter(Revision::is_within_limits),
+            accepted: read(set, names::ACCEPTED_SPEC).filter(is_valid),
+            proven: read(set, names::PROVEN_SPEC).filter(is_valid),
             halt: read(set, names::HALTED),
             upgrade_from: read(set, names::UPGRADE_FROM),
             // The API server leaves out what is empty: there is a template, and nothing is noted on

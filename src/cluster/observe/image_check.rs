@@ -11,12 +11,11 @@ use serde_json::Value;
 
 use super::desired::Desired;
 use super::history::Revision;
-use super::live::cached_cluster_object;
+use super::live::cached_object;
 use super::objects::Compared;
 use super::stored::Stored;
 use crate::api::common::reference;
 use crate::cluster::render;
-use crate::k8s::error::ObserveError;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
 use crate::k8s::jobs::{is_complete, of_job, pods_of_jobs};
 use crate::k8s::pod;
@@ -36,17 +35,17 @@ pub(super) async fn observe(
     stored: &Stored<'_>,
     input: &render::Input<'_>,
     now: DateTime<Utc>,
-) -> Result<Checked, ObserveError> {
+) -> Checked {
     let key = stored.key;
-    if observer.trusts || stored.deletion().is_some() {
-        return Ok(Checked::default());
+    if observer.reader.plan_only || stored.deletion().is_some() {
+        return Checked::default();
     }
-    let live = cached_cluster_object(observer, key, Object::ImageCheckJob)?;
+    let live = cached_object(&observer.caches, key, Object::ImageCheckJob);
     let Some(image) = unchecked_image(stored) else {
-        return Ok(Checked {
+        return Checked {
             live,
             ..Checked::default()
-        });
+        };
     };
     let desired = render::image_check::job(input);
     let check = match (of_job(Some(&desired), live.as_ref(), key.uid), &live) {
@@ -56,11 +55,11 @@ pub(super) async fn observe(
         },
         _ => ImageCheck::Pending,
     };
-    Ok(Checked {
+    Checked {
         refusal: check.refusal(&image, now),
         desired: Some(desired),
         live,
-    })
+    }
 }
 
 /// The requested image, if it needs a check. Also while the broker is down: a pod that is deleted
@@ -95,11 +94,12 @@ async fn progress(observer: &Observer, namespace: &str, job: &Value) -> ImageChe
         return ImageCheck::Passed;
     }
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
-    let Some(newest) = pods_of_jobs(observer, namespace, &BTreeSet::from([uid])).pop() else {
+    let Some(newest) = pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])).pop()
+    else {
         let why = if job["status"]["failed"].as_u64() > job["spec"]["backoffLimit"].as_u64() {
             Some("its Job has failed, and the pods are gone".to_owned())
         } else {
-            why_no_pod_of_job(observer, namespace, uid).await
+            why_no_pod_of_job(&observer.reader, &observer.memory, namespace, uid).await
         };
         return why.map_or(ImageCheck::Pending, |why| ImageCheck::Blocked { why });
     };
@@ -108,7 +108,7 @@ async fn progress(observer: &Observer, namespace: &str, job: &Value) -> ImageChe
         // Its container never restarts, so it has no previous log.
         exit.command = exit.command.trim_end_matches(" -p").to_owned();
     }
-    explain_start(observer, namespace, &mut pod).await;
+    explain_start(&observer.reader, &observer.memory, namespace, &mut pod).await;
     ImageCheck::Started(Box::new(pod))
 }
 

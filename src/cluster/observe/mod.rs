@@ -55,10 +55,11 @@ use self::volumes::add_volumes;
 use super::render;
 use crate::api::RivvenCluster;
 use crate::broker::{BrokerAddress, Login, Member, Token};
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_brokers;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
 
 /// What was seen of a cluster, and what the steps that may follow need.
@@ -91,17 +92,17 @@ pub async fn observe_cluster(
     now: DateTime<Utc>,
 ) -> Result<ClusterView, ObserveError> {
     let stored = read_stored(observer, cluster).await?;
-    let references = read_references(observer, stored.key, stored.specs()).await;
+    let references = read_references(&observer.reader, stored.key, stored.specs()).await;
     let mut reported = query_brokers(observer, &stored).await;
 
     let hashes = references.hashes(stored.own_set());
-    let input = render_input(observer, &stored, &hashes);
-    let checked = Box::pin(image_check::observe(observer, &stored, &input, now)).await?;
+    let input = render_input(&observer.settings, &stored, &hashes);
+    let checked = Box::pin(image_check::observe(observer, &stored, &input, now)).await;
     let chosen = choose(
         &stored,
         &references,
         &reported,
-        &observer.allowed,
+        &observer.settings.allowed,
         checked.refusal.as_ref(),
         &input,
         now,
@@ -110,7 +111,7 @@ pub async fn observe_cluster(
 
     let monitor = compare_monitor(observer, stored.key, &mut desired.objects).await;
     let mut compared =
-        compare_objects(observer, &stored, &references, &reported, &chosen, &desired).await?;
+        compare_objects(observer, &stored, &references, &reported, &chosen, &desired).await;
     compared.add(Object::ServiceMonitor, monitor);
     checked.add(
         chosen.admission.refusals(),
@@ -129,14 +130,16 @@ pub async fn observe_cluster(
     .await?;
     add_volumes(observer, &stored, &chosen, &mut reported.brokers, now).await?;
     explain_brokers(
-        observer,
+        &observer.reader,
+        &observer.memory,
         stored.key,
         stored.stateful_set.as_ref(),
         &mut reported.brokers,
     )
     .await;
     Ok(build_view(
-        observer,
+        &observer.caches,
+        &observer.settings,
         stored,
         reported,
         chosen,
@@ -148,7 +151,7 @@ pub async fn observe_cluster(
 
 /// What templates and objects are made of, but for the spec and its certificate.
 fn render_input<'a>(
-    observer: &'a Observer,
+    settings: &'a Settings,
     stored: &'a Stored<'_>,
     hashes: &'a BTreeMap<String, String>,
 ) -> render::Input<'a> {
@@ -159,7 +162,7 @@ fn render_input<'a>(
         spec: &stored.cluster.spec,
         closed: stored.closed,
         capabilities: stored.running().capabilities(),
-        domain: &observer.domain,
+        domain: &settings.domain,
         restarted_at: stored
             .cluster
             .annotations()
@@ -171,14 +174,14 @@ fn render_input<'a>(
 }
 
 /// Whether a pod is still there whose restart a person asked for regardless of windows.
-fn has_urgent_restart(observer: &Observer, stored: &Stored<'_>, reported: &Reported) -> bool {
+fn has_urgent_restart(caches: &Caches, stored: &Stored<'_>, reported: &Reported) -> bool {
     let annotations = stored.cluster.annotations();
     let asked = annotations.get(names::RESTARTED_AT);
     let is_urgent = asked.is_some() && annotations.get(names::RESTART_NOW) == asked;
     let mut pods = reported
         .brokers
         .iter()
-        .filter_map(|broker| broker_pod(observer, stored.key, broker.ordinal));
+        .filter_map(|broker| broker_pod(caches, stored.key, broker.ordinal));
     pods.any(|pod| {
         let is_set = |key| {
             pod.annotations()
@@ -192,7 +195,8 @@ fn has_urgent_restart(observer: &Observer, stored: &Stored<'_>, reported: &Repor
 
 /// What all stages found.
 fn build_view(
-    observer: &Observer,
+    caches: &Caches,
+    settings: &Settings,
     stored: Stored<'_>,
     reported: Reported,
     chosen: Chosen,
@@ -216,7 +220,7 @@ fn build_view(
             .annotations()
             .get(names::ADOPT_VOLUMES)
             .is_some_and(|value| value == "true"),
-        windows: if has_urgent_restart(observer, &stored, &reported) {
+        windows: if has_urgent_restart(caches, &stored, &reported) {
             Vec::new()
         } else {
             spec.windows()
@@ -237,7 +241,7 @@ fn build_view(
             None => chosen.requested.capabilities(),
         },
         dependents: if deletion.is_some() {
-            list_dependents(observer, stored.key)
+            list_dependents(caches, stored.key)
         } else {
             Vec::new()
         },
@@ -256,7 +260,7 @@ fn build_view(
     };
     ClusterView {
         members: list_members(
-            observer,
+            settings,
             stored.key,
             &reported.credentials,
             &observation.brokers,

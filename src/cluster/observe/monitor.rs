@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::{Value, json};
 
-use super::live::{cached_cluster_object, live_cluster_object};
+use super::live::{cached_object, live_object};
+use crate::k8s::caches::Caches;
 use crate::k8s::compare;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ClusterKey;
-use crate::k8s::ownership::{compare_object, ownership};
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{compare_object, ownership, uid_of};
+use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
@@ -18,7 +20,7 @@ use crate::observer::Observer;
 /// wanted counts for some minutes.
 pub(super) async fn compare_monitor(
     observer: &Observer,
-    cluster: ClusterKey<'_>,
+    cluster: ObjectKey<'_>,
     desired: &mut BTreeMap<Object, Value>,
 ) -> Option<(Presence, Option<Value>)> {
     if desired.is_empty() {
@@ -26,19 +28,29 @@ pub(super) async fn compare_monitor(
     }
     let key = cluster.cache_key(Object::ServiceMonitor.kind());
     let Some(wanted) = desired.get(&Object::ServiceMonitor) else {
-        observer.read_cache.remove(&key);
-        let found = surplus_monitor(observer, cluster, desired.get_mut(&Object::ConfigMap)).await?;
-        let uid = found["metadata"]["uid"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned();
+        observer.reader.cache.remove(&key);
+        let found = surplus_monitor(
+            &observer.caches,
+            &observer.reader,
+            cluster,
+            desired.get_mut(&Object::ConfigMap),
+        )
+        .await?;
+        let uid = uid_of(&found);
         return Some((Presence::Surplus { uid }, Some(found)));
     };
     let hash = compare::hash(wanted);
-    if observer.read_cache.get::<String>(&key).as_ref() == Some(&hash) {
+    if observer.reader.cache.get::<String>(&key).as_ref() == Some(&hash) {
         return Some((Presence::Current, None));
     }
-    let found = match live_cluster_object(observer, cluster, Object::ServiceMonitor).await {
+    let found = match live_object(
+        &observer.caches,
+        &observer.reader,
+        cluster,
+        Object::ServiceMonitor,
+    )
+    .await
+    {
         Ok(found) => found,
         Err(error) => {
             return Some((
@@ -49,9 +61,9 @@ pub(super) async fn compare_monitor(
             ));
         }
     };
-    let presence = compare_object(observer, wanted, found.as_ref(), cluster.uid);
+    let presence = compare_object(&observer.memory, wanted, found.as_ref(), cluster.uid);
     if presence == Presence::Current {
-        observer.read_cache.insert(key, hash, 0);
+        observer.reader.cache.insert(key, hash, 0);
     }
     Some((presence, found))
 }
@@ -59,13 +71,14 @@ pub(super) async fn compare_monitor(
 /// One that was made and is not wanted any more. It is looked for only where the live ConfigMap
 /// notes it, and stays noted on the wanted one, `map`, until it is known to be gone.
 async fn surplus_monitor(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     map: Option<&mut Value>,
 ) -> Option<Value> {
-    let noted = cached_cluster_object(observer, cluster, Object::ConfigMap).ok()??;
+    let noted = cached_object(caches, cluster, Object::ConfigMap)?;
     noted["metadata"]["annotations"][names::UNWATCHED].as_str()?;
-    let found = match live_cluster_object(observer, cluster, Object::ServiceMonitor).await {
+    let found = match live_object(caches, reader, cluster, Object::ServiceMonitor).await {
         Ok(Some(found)) if ownership(&found, cluster.uid) == Presence::Current => Some(found),
         Ok(_) | Err(ObserveError::NoSuchKind { .. }) => return None,
         Err(_) => None,

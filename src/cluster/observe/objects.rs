@@ -13,15 +13,17 @@ use super::admission::Chosen;
 use super::brokers::Reported;
 use super::desired::Desired;
 use super::external::surplus_external_objects;
-use super::live::live_cluster_object;
+use super::live::live_object;
 use super::references::References;
 use super::stored::Stored;
 use crate::broker::{Login, Token};
-use crate::k8s::error::ObserveError;
-use crate::k8s::key::ClusterKey;
-use crate::k8s::ownership::compare_object;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{compare_object, uid_of};
+use crate::k8s::read::Reader;
+use crate::memory::Memory;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 use crate::shared::auth_secret::{Keys, OwnSecret, read_auth_secret};
 use crate::shared::certificate::Lack;
 use crate::shared::credentials::Users;
@@ -55,22 +57,22 @@ pub(super) async fn compare_objects(
     reported: &Reported,
     chosen: &Chosen,
     desired: &Desired,
-) -> Result<Compared, ObserveError> {
+) -> Compared {
     let secret = match &reported.secret {
         Some(secret) => secret.clone(),
-        None if desired.objects.is_empty() => return Ok(Compared::default()),
+        None if desired.objects.is_empty() => return Compared::default(),
         None => read_auth_secret(observer, stored.key).await,
     };
     let token = secret.keys.as_ref().map(|keys| keys.token.clone());
     if desired.objects.is_empty() {
-        return Ok(Compared {
+        return Compared {
             token,
             ..Compared::default()
-        });
+        };
     }
     let kept = secret.keys.as_ref().and_then(|keys| keys.login.as_ref());
     let login = login_to_keep(
-        observer,
+        &observer.caches,
         stored.key,
         references.users(chosen.spec(stored)),
         kept,
@@ -80,16 +82,32 @@ pub(super) async fn compare_objects(
         login,
         ..Compared::default()
     };
-    compare_secret(observer, stored, secret, desired, &mut compared);
+    compare_secret(
+        &observer.reader,
+        &observer.memory,
+        stored,
+        secret,
+        desired,
+        &mut compared,
+    );
     compare_others(observer, stored, desired, &mut compared).await;
-    find_unwanted(observer, stored, reported, chosen, desired, &mut compared)?;
-    Ok(compared)
+    find_unwanted(
+        &observer.caches,
+        &observer.settings,
+        stored,
+        reported,
+        chosen,
+        desired,
+        &mut compared,
+    );
+    compared
 }
 
 /// The Secret has the token from the day that it was made; only the login and the metadata can
 /// be behind.
 fn compare_secret(
-    observer: &Observer,
+    reader: &Reader,
+    memory: &Memory,
     stored: &Stored<'_>,
     secret: OwnSecret,
     desired: &Desired,
@@ -100,14 +118,14 @@ fn compare_secret(
         .get(&Object::AuthSecret)
         .unwrap_or(&Value::Null);
     let is_drifted = |keys: &Keys| {
-        compare_object(observer, wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
+        compare_object(memory, wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
     };
     let is_there = secret.presence == Presence::Current;
     let presence = match secret.keys {
         Some(keys) if is_there && (keys.login != compared.login || is_drifted(&keys)) => {
             // It is about to be written, and what is remembered of it will be outdated.
-            observer
-                .read_cache
+            reader
+                .cache
                 .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
             compared
                 .live
@@ -134,13 +152,13 @@ async fn compare_others(
     let found = others.map(|(object, wanted)| async move {
         let live = match object {
             Object::StatefulSet => Ok(stored.live_set.clone()),
-            _ => live_cluster_object(observer, stored.key, *object).await,
+            _ => live_object(&observer.caches, &observer.reader, stored.key, *object).await,
         };
         (*object, wanted, live)
     });
     for (object, wanted, live) in join_all(found).await {
         let presence = match &live {
-            Ok(live) => compare_object(observer, wanted, live.as_ref(), stored.key.uid),
+            Ok(live) => compare_object(&observer.memory, wanted, live.as_ref(), stored.key.uid),
             Err(error) => Presence::Unknown { why: error.cause() },
         };
         compared.objects.push((object, presence));
@@ -151,13 +169,14 @@ async fn compare_others(
 }
 
 fn find_unwanted(
-    observer: &Observer,
+    caches: &Caches,
+    settings: &Settings,
     stored: &Stored<'_>,
     reported: &Reported,
     chosen: &Chosen,
     desired: &Desired,
     compared: &mut Compared,
-) -> Result<(), ObserveError> {
+) {
     let runs = |ordinal| {
         reported
             .brokers
@@ -167,18 +186,14 @@ fn find_unwanted(
     // A broker that leaves is reached from outside until it is gone.
     let stays = |ordinal| {
         chosen.spec(stored).external_access.is_some()
-            && observer.allowed.has(Object::ExternalService(ordinal))
+            && settings.allowed.has(Object::ExternalService(ordinal))
             && runs(ordinal)
     };
-    for (object, live) in surplus_external_objects(observer, stored.key, &desired.objects, stays)? {
-        let uid = live["metadata"]["uid"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned();
+    for (object, live) in surplus_external_objects(caches, stored.key, &desired.objects, stays) {
+        let uid = uid_of(&live);
         compared.objects.push((object, Presence::Surplus { uid }));
         compared.live.insert(object, live);
     }
-    Ok(())
 }
 
 /// The login that the operator's own Secret is to hold, as it must outlive a change of the
@@ -186,8 +201,8 @@ fn find_unwanted(
 /// before: without it, a new operator could not see what the restart of such a broker takes
 /// away.
 pub(super) fn login_to_keep(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
     users: Option<&Result<Arc<Users>, Lack>>,
     kept: Option<&Login>,
 ) -> Option<Login> {
@@ -203,8 +218,7 @@ pub(super) fn login_to_keep(
             .is_some_and(|of| of == cluster.name)
             && pod.annotations().get(names::USERS) != hash
     };
-    if observer
-        .caches
+    if caches
         .pods
         .select(cluster.namespace, has_other_users)
         .is_empty()

@@ -13,11 +13,10 @@ use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::Certificate;
 use crate::k8s::compare;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ClusterKey;
-use crate::k8s::read::read_named;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
-use crate::observer::Observer;
 use crate::shared::certificate::{Lack, cached_certificate};
 use crate::shared::credentials::{Users, read_users};
 
@@ -38,28 +37,28 @@ pub(super) struct References<'a> {
 }
 
 pub(super) async fn read_references<'a>(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
 ) -> References<'a> {
     let mut read = References {
-        trusts: observer.trusts,
+        trusts: reader.plan_only,
         ..References::default()
     };
     for spec in specs {
         if !read.certificates.iter().any(|(tls, _)| **tls == spec.tls) {
             read.certificates.push((
                 &spec.tls,
-                cached_certificate(observer, cluster, &spec.tls).await,
+                cached_certificate(reader, cluster, &spec.tls).await,
             ));
         }
         if let Some(name) = spec.users().filter(|name| !read.users.contains_key(name)) {
             read.users
-                .insert(name, read_users(observer, cluster.namespace, name).await);
+                .insert(name, read_users(reader, cluster.namespace, name).await);
         }
         if let Some(name) = spec.rules().filter(|name| !read.rules.contains_key(name)) {
             read.rules
-                .insert(name, rules_hash(observer, cluster.namespace, name).await);
+                .insert(name, rules_hash(reader, cluster.namespace, name).await);
         }
     }
     read
@@ -68,20 +67,20 @@ pub(super) async fn read_references<'a>(
 /// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
 /// read counts for some minutes.
 async fn rules_hash(
-    observer: &Observer,
+    reader: &Reader,
     namespace: &str,
     name: &str,
 ) -> Result<Option<String>, ObserveError> {
     let key = Key::shared(namespace, format!("ConfigMap {name}"));
-    let seen = observer.read_cache.get::<String>(&key);
+    let seen = reader.cache.get::<String>(&key);
     if seen.is_some() {
         return Ok(seen);
     }
-    let Some(map) = read_named::<ConfigMap>(observer, namespace, name).await? else {
+    let Some(map) = reader.get::<ConfigMap>(namespace, name).await? else {
         return Ok(None);
     };
     let hash = compare::hash(&json!([map.data, map.binary_data]));
-    observer.read_cache.insert(key, hash.clone(), 0);
+    reader.cache.insert(key, hash.clone(), 0);
     Ok(Some(hash))
 }
 
@@ -209,13 +208,13 @@ mod tests {
         );
         let auth = json!({ "enabled": true, "mechanism": "mtls", "rbac": { "enabled": true, "configMapName": "rules" } });
         let spec: RivvenClusterSpec = serde_json::from_value(json!({ "auth": auth })).unwrap();
-        let cluster = ClusterKey {
+        let cluster = ObjectKey {
             namespace: "ns",
             name: "x",
             uid: "u",
         };
         let rules = async |set: Option<&Value>| {
-            read_references(&observer, cluster, [&spec])
+            read_references(&observer.reader, cluster, [&spec])
                 .await
                 .hashes(set)
         };

@@ -10,17 +10,17 @@ use serde_json::Value;
 
 use super::admission::Chosen;
 use super::desired::Desired;
-use super::live::{cached_cluster_object, live_cluster_object};
+use super::live::{cached_object, live_object};
 use super::objects::Compared;
 use super::stored::Stored;
 use crate::api::backup::RestoreFrom;
 use crate::cluster::render;
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs};
 use crate::k8s::pod;
-use crate::k8s::read::read_named;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 
 /// What a pod says that has written a volume, as `rivven-backup restore --result` writes it.
 #[derive(Default, Deserialize)]
@@ -52,7 +52,7 @@ pub(super) async fn observe_restore_job(
     }
     let Some(set) = desired.objects.get(&Object::StatefulSet) else {
         // A Job holds the volume that it writes, also from its cluster's deletion.
-        if let Some(job) = cached_cluster_object(observer, key, Object::RestoreJob)? {
+        if let Some(job) = cached_object(&observer.caches, key, Object::RestoreJob) {
             let presence = of_job(None, Some(&job), key.uid);
             compared.add(Object::RestoreJob, presence.map(|is| (is, Some(job))));
         }
@@ -61,7 +61,12 @@ pub(super) async fn observe_restore_job(
     let name = names::claim(key.name, 0);
     let claim = match observer.caches.claims.get(key.namespace, &name) {
         Some(cached) => Some(cached.as_ref().clone()),
-        None => read_named::<PersistentVolumeClaim>(observer, key.namespace, &name).await?,
+        None => {
+            observer
+                .reader
+                .get::<PersistentVolumeClaim>(key.namespace, &name)
+                .await?
+        }
     };
     let from = chosen.spec(stored).restore_from.as_ref();
     let purpose = from.map(|from| render::restore::purpose(from, set));
@@ -87,12 +92,14 @@ pub(super) async fn observe_restore_job(
     let is_written = matches!(restore, fsm::Restore::Writing { .. });
     let job = from
         .zip(claim.as_ref().filter(|_| is_written))
-        .map(|(from, claim)| restore_job(observer, &input, from, set, claim));
+        .map(|(from, claim)| restore_job(&observer.settings, &input, from, set, claim));
     let volume = purpose.map(|purpose| render::restore::volume(&input, set, &purpose));
-    let live = live_cluster_object(observer, key, Object::RestoreJob).await?;
+    let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = of_job(job.as_ref(), live.as_ref(), key.uid);
     let restore = match (&presence, &live) {
-        (Some(Presence::Current), Some(live)) => restore_progress(observer, key.namespace, live),
+        (Some(Presence::Current), Some(live)) => {
+            restore_progress(&observer.caches, key.namespace, live)
+        }
         _ => restore,
     };
     compared.add(Object::RestoreJob, presence.map(|is| (is, live)));
@@ -106,7 +113,7 @@ pub(super) async fn observe_restore_job(
 }
 
 fn restore_job(
-    observer: &Observer,
+    settings: &Settings,
     input: &render::Input<'_>,
     from: &RestoreFrom,
     set: &Value,
@@ -114,16 +121,16 @@ fn restore_job(
 ) -> Value {
     let (uid, image) = (
         claim.uid().unwrap_or_default(),
-        observer.backup_image.as_deref(),
+        settings.backup_image.as_deref(),
     );
     render::restore::job(input, from, set, &uid, image.unwrap_or_default())
 }
 
 /// What became of the attempts of a Job.
-fn restore_progress(observer: &Observer, namespace: &str, job: &Value) -> fsm::Restore {
+fn restore_progress(caches: &Caches, namespace: &str, job: &Value) -> fsm::Restore {
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
     let (mut done, mut failed, mut running) = (None, None, None);
-    for attempt in pods_of_jobs(observer, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => done = Some(restored(Some(end))),
             Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),

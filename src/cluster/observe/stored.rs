@@ -5,28 +5,29 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use rivven_fsm::cluster::{self as fsm, Object};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::certificate;
 use super::history::{History, Revision};
-use super::live::cached_cluster_object;
+use super::live::cached_object;
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::cluster::{moves, render};
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ClusterKey;
-use crate::k8s::ownership::is_foreign;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{has_finalizer, is_foreign};
 use crate::k8s::pod;
-use crate::k8s::read::{read_named, value};
+use crate::k8s::read::Reader;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
 use crate::shared::canary;
 
 /// What Kubernetes stores of a cluster.
 pub(super) struct Stored<'a> {
     pub(super) cluster: &'a RivvenCluster,
-    pub(super) key: ClusterKey<'a>,
+    pub(super) key: ObjectKey<'a>,
     /// The object of the StatefulSet's name, whoever controls it.
     pub(super) live_set: Option<Value>,
     /// The same, if the cluster controls it.
@@ -53,21 +54,19 @@ pub(super) async fn read_stored<'a>(
     observer: &Observer,
     cluster: &'a RivvenCluster,
 ) -> Result<Stored<'a>, ObserveError> {
-    let key = ClusterKey::of(cluster);
-    let found = read_stateful_set(observer, cluster, key).await?;
-    let live_set = found.as_deref().map(value).transpose()?;
+    let key = ObjectKey::of(cluster);
+    let found = read_stateful_set(&observer.caches, &observer.reader, cluster, key).await?;
+    let live_set = found.as_deref().map(|set| json!(set));
     let own = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
     let stateful_set = found
         .as_deref()
         .filter(|_| own.is_some())
         .map(pod::stateful_set);
-    let map = cached_cluster_object(observer, key, Object::ConfigMap)
-        .ok()
-        .flatten();
+    let map = cached_object(&observer.caches, key, Object::ConfigMap);
     let own_map = map.as_ref().filter(|map| !is_foreign(map, key.uid));
     let is_new = !has_finalizer(cluster) && own.is_none() && own_map.is_none();
     let history = own.map_or_else(
-        || history_from_config_map(observer, key, map.as_ref()),
+        || history_from_config_map(&observer.caches, key, map.as_ref()),
         History::of,
     );
     let noted = cluster.annotations().get(names::MOVES);
@@ -76,9 +75,10 @@ pub(super) async fn read_stored<'a>(
         key,
         stateful_set,
         requested: history.requested(cluster),
-        is_first_pod: history.proven.is_none() && is_first_pod(observer, cluster).unwrap_or(false),
+        is_first_pod: history.proven.is_none()
+            && is_first_pod(&observer.caches, cluster).unwrap_or(false),
         unsupported: if history.accepted.is_none() {
-            restore_unsupported(observer, &cluster.spec)
+            restore_unsupported(&observer.reader, &observer.settings, &cluster.spec)
         } else {
             Vec::new()
         },
@@ -94,13 +94,12 @@ pub(super) async fn read_stored<'a>(
 
 /// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound
 /// to a rescued volume, but then the cluster has had a canary.
-fn is_first_pod(observer: &Observer, cluster: &RivvenCluster) -> Option<bool> {
-    let key = ClusterKey::of(cluster);
-    let claim = observer
-        .caches
+fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {
+    let key = ObjectKey::of(cluster);
+    let claim = caches
         .claims
         .get(key.namespace, &names::claim(key.name, 0))?;
-    let later = pod::time(&broker_pod(observer, key, 0)?.creation_timestamp()?)
+    let later = pod::time(&broker_pod(caches, key, 0)?.creation_timestamp()?)
         - pod::time(&claim.creation_timestamp()?);
     let has_run =
         canary::recorded(cluster).created || cluster.annotations().contains_key(names::FORMED);
@@ -108,11 +107,15 @@ fn is_first_pod(observer: &Observer, cluster: &RivvenCluster) -> Option<bool> {
 }
 
 /// What stands in the way of a cluster that is to begin with a backup.
-fn restore_unsupported(observer: &Observer, spec: &RivvenClusterSpec) -> Vec<String> {
+fn restore_unsupported(
+    reader: &Reader,
+    settings: &Settings,
+    spec: &RivvenClusterSpec,
+) -> Vec<String> {
     if spec.restore_from.is_none() {
         return Vec::new();
     }
-    let image = observer.backup_image.is_none() && !observer.trusts;
+    let image = settings.backup_image.is_none() && !reader.plan_only;
     let image = image.then(|| "restoreFrom: this operator does not know the image that writes volumes: start it with --backup-image, as its chart does".to_owned());
     capabilities::without_restore(spec.release())
         .into_iter()
@@ -121,19 +124,21 @@ fn restore_unsupported(observer: &Observer, spec: &RivvenClusterSpec) -> Vec<Str
 }
 
 async fn read_stateful_set(
-    observer: &Observer,
+    caches: &Caches,
+    reader: &Reader,
     cluster: &RivvenCluster,
-    key: ClusterKey<'_>,
+    key: ObjectKey<'_>,
 ) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
     let name = names::stateful_set(key.name);
-    match observer.caches.stateful_sets.get(key.namespace, &name) {
+    match caches.stateful_sets.get(key.namespace, &name) {
         Some(cached) => Ok(Some(cached)),
         // The finalizer is set before anything is created, so without it there is nothing to
         // ask the API server for.
         None if !has_finalizer(cluster) => Ok(None),
         // The watch shows only objects with the operator's labels, and a foreign one need not
         // have them.
-        None => Ok(read_named::<StatefulSet>(observer, key.namespace, &name)
+        None => Ok(reader
+            .get::<StatefulSet>(key.namespace, &name)
             .await?
             .map(Arc::new)),
     }
@@ -141,13 +146,8 @@ async fn read_stateful_set(
 
 /// The history while the StatefulSet is being replaced: the ConfigMap carries it too. Where no
 /// volume is proven to be the cluster's, no broker ever ran, and no spec is in force.
-fn history_from_config_map(
-    observer: &Observer,
-    key: ClusterKey<'_>,
-    map: Option<&Value>,
-) -> History {
-    let claims = observer
-        .caches
+fn history_from_config_map(caches: &Caches, key: ObjectKey<'_>, map: Option<&Value>) -> History {
+    let claims = caches
         .claims
         .select(key.namespace, |claim| pod::claim(claim, key.uid).ours);
     match map.filter(|map| !is_foreign(map, key.uid)) {
@@ -219,13 +219,6 @@ impl Stored<'_> {
             Freshness::Settled
         }
     }
-}
-
-fn has_finalizer(cluster: &RivvenCluster) -> bool {
-    cluster
-        .finalizers()
-        .iter()
-        .any(|name| name == names::FINALIZER)
 }
 
 pub(super) const fn policy(policy: ReclaimPolicy) -> fsm::ReclaimPolicy {

@@ -13,9 +13,10 @@ use super::stored::Stored;
 use crate::cluster::rejections;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::events_poll_interval;
-use crate::k8s::key::ClusterKey;
-use crate::k8s::read::read_named;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::read::Reader;
 use crate::k8s::{kubelets, pod};
+use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
@@ -31,35 +32,35 @@ pub(super) async fn add_volumes(
 ) -> Result<(), ObserveError> {
     let spec = chosen.spec(stored);
     complete(brokers, spec.replicas);
-    add_rejections(observer, brokers, chosen.storage_bytes);
+    add_rejections(&observer.memory, brokers, chosen.storage_bytes);
     if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
-        find_claims(observer, stored, brokers, spec.replicas).await?;
+        find_claims(&observer.reader, stored, brokers, spec.replicas).await?;
     }
     measure_volumes(observer, stored, brokers, spec.auto_expand().is_some(), now).await;
     Ok(())
 }
 
 /// What the API server refused or held back when it was asked for it last.
-fn add_rejections(observer: &Observer, brokers: &mut [fsm::Broker], storage_bytes: u64) {
+fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u64) {
     for claim in brokers
         .iter_mut()
         .filter_map(|broker| broker.claim.as_mut())
     {
         claim.refused = rejections::size(
-            &observer.memory,
+            memory,
             &claim.uid,
             fsm::storage::desired_request(claim, storage_bytes),
         );
     }
     for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
-        pod.held = rejections::eviction(&observer.memory, &pod.uid);
+        pod.held = rejections::eviction(memory, &pod.uid);
     }
 }
 
 /// A StatefulSet takes any claim of the name that it needs. So the claims of brokers that are
 /// yet to start are looked for, also where no watch shows them.
 async fn find_claims(
-    observer: &Observer,
+    reader: &Reader,
     stored: &Stored<'_>,
     brokers: &mut [fsm::Broker],
     replicas: u32,
@@ -71,7 +72,7 @@ async fn find_claims(
         .filter(is_to_start)
         .filter(|broker| broker.claim.is_none())
     {
-        broker.claim = unwatched_claim(observer, stored.key, broker.ordinal).await?;
+        broker.claim = unwatched_claim(reader, stored.key, broker.ordinal).await?;
     }
     Ok(())
 }
@@ -100,7 +101,7 @@ async fn measure_volumes(
         return;
     };
     join_all(brokers.iter_mut().map(|broker| async {
-        let pod = broker_pod(observer, stored.key, broker.ordinal);
+        let pod = broker_pod(&observer.caches, stored.key, broker.ordinal);
         if let Some(claim) = broker.claim.as_mut().filter(|claim| claim.bound) {
             claim.usage = kubelets.usage(&claim.name, pod.as_deref(), now).await;
         }
@@ -136,11 +137,13 @@ fn complete(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
 
 /// A volume claim that the watches do not show, as it lacks the operator's labels.
 pub(super) async fn unwatched_claim(
-    observer: &Observer,
-    cluster: ClusterKey<'_>,
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
     ordinal: u32,
 ) -> Result<Option<Claim>, ObserveError> {
     let name = names::claim(cluster.name, ordinal);
-    let found = read_named::<PersistentVolumeClaim>(observer, cluster.namespace, &name).await?;
+    let found = reader
+        .get::<PersistentVolumeClaim>(cluster.namespace, &name)
+        .await?;
     Ok(found.map(|claim| pod::claim(&claim, cluster.uid)))
 }

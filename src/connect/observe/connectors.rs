@@ -14,22 +14,23 @@ use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::connect::render::translate::{self, Translated};
+use crate::k8s::caches::Caches;
 use crate::memory::Memory;
-use crate::observer::Observer;
 
 /// The connectors that can run, as the worker takes them. The view is told why the others
 /// cannot, which topics are read, and which are to be made.
 pub(super) async fn translate_connectors(
-    observer: &Observer,
+    caches: &Caches,
+    memory: &Memory,
     connect: &RivvenConnect,
     (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
     secrets: &Secrets,
     view: &mut ConnectView,
 ) -> BTreeMap<Connector, Translated> {
     let observation = &mut view.observation;
-    let promised = managed_topics(observer, connect);
+    let promised = managed_topics(caches, connect);
     let refused_topics = match &observation.cluster {
-        Cluster::Ready { uid, .. } => rejected_topics(&observer.memory, uid),
+        Cluster::Ready { uid, .. } => rejected_topics(memory, uid),
         _ => BTreeMap::new(),
     };
     let asked = asked(connect);

@@ -9,8 +9,9 @@ use rivven_fsm::pattern::matches;
 use tokio::task::yield_now;
 
 use crate::api::RivvenConnect;
-use crate::k8s::key::ConnectKey;
-use crate::observer::Observer;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::read::Reader;
+use crate::observer::Limits;
 
 /// What a ConfigMap can hold, in bytes.
 pub(super) const CONFIG_MAP: usize = 1 << 20;
@@ -23,7 +24,8 @@ const SLICE: usize = 1000;
 pub(super) type Matched = Result<Arc<BTreeMap<String, Vec<String>>>, String>;
 
 pub(super) async fn matched(
-    observer: &Observer,
+    reader: &Reader,
+    limits: &Limits,
     connect: &RivvenConnect,
     topics: &BTreeSet<String>,
 ) -> Matched {
@@ -36,24 +38,22 @@ pub(super) async fn matched(
     if sinks.is_empty() {
         return Ok(Arc::default());
     }
-    let connect = ConnectKey::of(connect);
+    let connect = ObjectKey::of(connect);
     let mut input = DefaultHasher::new();
     (&sinks, topics).hash(&mut input);
     let (key, input) = (connect.cache_key("matched topics"), input.finish());
-    let matched = match observer.read_cache.get::<(u64, Matched)>(&key) {
+    let matched = match reader.cache.get::<(u64, Matched)>(&key) {
         Some((before, matched)) if before == input => matched,
-        _ => match_all(observer, connect.namespace, &sinks, topics).await,
+        _ => match_all(limits, connect.namespace, &sinks, topics).await,
     };
     let names = matched.iter().flat_map(|sinks| sinks.values().flatten());
     let bytes = names.map(|name| name.len() + 2 * size_of::<String>()).sum();
-    observer
-        .read_cache
-        .insert(key, (input, matched.clone()), bytes);
+    reader.cache.insert(key, (input, matched.clone()), bytes);
     matched
 }
 
 async fn match_all(
-    observer: &Observer,
+    limits: &Limits,
     namespace: &str,
     sinks: &BTreeMap<&String, Vec<&String>>,
     topics: &BTreeSet<String>,
@@ -64,7 +64,7 @@ async fn match_all(
         let found = matched.entry((*sink).clone()).or_default();
         for slice in topics.chunks(SLICE.div_ceil(patterns.len())) {
             // Namespaces take turns, and all of them together use one thread.
-            let _permit = observer.matching.acquire(namespace).await;
+            let _permit = limits.matching.acquire(namespace).await;
             for topic in slice {
                 if patterns.iter().any(|pattern| matches(pattern, topic)) {
                     bytes += topic.len() + LIST_ITEM;

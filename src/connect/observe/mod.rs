@@ -20,7 +20,7 @@ use tokio::task::yield_now;
 
 use self::connectors::translate_connectors;
 use self::leftovers::find_leftovers;
-use self::objects::{Monitor, compare_connect, live_object, read_monitor};
+use self::objects::{Monitor, compare_connect, connect_object, read_monitor};
 use self::secrets::{
     Secrets, connector_secrets, emptied_secrets, hidden, hide, tls_secret_keys, worker_secrets,
 };
@@ -30,13 +30,15 @@ use self::workers::{Existing, cached_workers, live_workers, may_run, observe_wor
 use super::render::translate::{self, Translated};
 use super::render::{self};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::broker::Brokers;
+use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ConnectKey;
-use crate::k8s::ownership::is_foreign;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{has_finalizer, is_foreign};
 use crate::k8s::pod;
 use crate::k8s::read::Reading;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::{Observer, Settings};
 use crate::shared::cluster_ref::resolve_cluster;
 pub use view::ConnectView;
 pub use view::WorkerSecret;
@@ -47,15 +49,15 @@ pub(crate) async fn observe_connect(
     connect: &RivvenConnect,
     reading: Reading,
 ) -> Result<ConnectView, ObserveError> {
-    let key = ConnectKey::of(connect);
+    let key = ObjectKey::of(connect);
     let existing = match reading {
-        Reading::Cached => cached_workers(observer, key),
-        Reading::Newest => live_workers(observer, key).await?,
+        Reading::Cached => cached_workers(&observer.caches, key),
+        Reading::Newest => live_workers(&observer.reader, key).await?,
     };
     // The Job that tells that a source has done its work stays, and is no worker any more.
     let completed = existing.completed(&connect.spec);
     let works = |index: &u32| !completed.values().any(|job| job == index);
-    let mut view = initial_view(observer, connect, &completed);
+    let mut view = initial_view(&observer.caches, &observer.settings, connect, &completed);
     view.observation.placement.runs = running(&existing);
     view.observation
         .placement
@@ -65,7 +67,14 @@ pub(crate) async fn observe_connect(
     // Also to keep them out of what workers say.
     let problems = &mut view.observation.requested.problems;
     let mut permit = None;
-    let read = connector_secrets(observer, connect, problems, &mut permit).await;
+    let read = connector_secrets(
+        &observer.reader,
+        &observer.limits,
+        connect,
+        problems,
+        &mut permit,
+    )
+    .await;
     let secrets = match read {
         // A Secret that cannot be read must not hold a deletion up.
         Err(_) if view.observation.deletion.is_some() => Secrets::new(),
@@ -90,17 +99,18 @@ pub(crate) async fn observe_connect(
     }
     drop((secrets, values, permit));
     view.observation.workers = workers;
-    view.observation.lags = sink_lags(observer, connect, &view).await;
+    view.observation.lags = sink_lags(&observer.brokers, connect, &view).await;
     Ok(view)
 }
 
 /// What the object itself says, and the cluster that it refers to.
 fn initial_view(
-    observer: &Observer,
+    caches: &Caches,
+    settings: &Settings,
     connect: &RivvenConnect,
     completed: &BTreeMap<Connector, u32>,
 ) -> ConnectView {
-    let (key, spec) = (ConnectKey::of(connect), &connect.spec);
+    let (key, spec) = (ObjectKey::of(connect), &connect.spec);
     let wanted = |id| fsm::RequestedConnector {
         completed: completed.contains_key(&id),
         id,
@@ -113,10 +123,10 @@ fn initial_view(
         unsupported: [
             spec.unsupported(),
             translate::lacking(spec),
-            login_unsupported(observer, key.namespace, spec),
+            login_unsupported(caches, key.namespace, spec),
         ]
         .concat(),
-        not_allowed: observer.allowed.refused_of_connect(spec),
+        not_allowed: settings.allowed.refused_of_connect(spec),
     };
     let observation = fsm::Observation {
         recorded: connect
@@ -125,13 +135,10 @@ fn initial_view(
             .and_then(|status| status.phase)
             .map(Into::into),
         deletion: connect.metadata.deletion_timestamp.as_ref().map(pod::time),
-        finalizer: connect
-            .finalizers()
-            .iter()
-            .any(|name| name == names::FINALIZER),
+        finalizer: has_finalizer(connect),
         paused: spec.paused,
         requested,
-        cluster: resolve_cluster(observer, key.namespace, &spec.cluster_ref),
+        cluster: resolve_cluster(caches, key.namespace, &spec.cluster_ref),
         prerequisites: Vec::new(),
         topics: Topics::NotAsked,
         placement: fsm::Placement::default(),
@@ -156,26 +163,16 @@ fn initial_view(
 
 /// The cluster asks for a login, and a worker has no setting for one (read in the released
 /// source).
-fn login_unsupported(
-    observer: &Observer,
-    namespace: &str,
-    spec: &RivvenConnectSpec,
-) -> Vec<String> {
+fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec) -> Vec<String> {
     let home = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
-    let cluster = observer.caches.clusters.get(home, &spec.cluster_ref.name);
-    let asks = cluster.is_some_and(|cluster| {
-        cluster
-            .0
-            .as_ref()
-            .is_ok_and(|cluster| cluster.spec.users().is_some())
-    });
+    let asks = caches.is_cluster(home, &spec.cluster_ref.name, |c| c.spec.users().is_some());
     let why = "clusterRef: the brokers ask for a login (auth.mechanism: scram), and a worker has no setting for one; refer to a cluster that asks for none";
     asks.then(|| why.to_owned()).into_iter().collect()
 }
 
 /// How far the sinks that run are behind.
 async fn sink_lags(
-    observer: &Observer,
+    brokers: &Brokers,
     connect: &RivvenConnect,
     view: &ConnectView,
 ) -> BTreeMap<Connector, u64> {
@@ -197,8 +194,7 @@ async fn sink_lags(
         let Some(topics) = view.reads.get(&sink_id(sink)) else {
             continue;
         };
-        if let Some(lag) = observer
-            .brokers
+        if let Some(lag) = brokers
             .lag(address, incarnation, &sink.consumer_group, topics)
             .await
         {
@@ -218,10 +214,15 @@ async fn add_desired(
     reading: Reading,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
-    let key = ConnectKey::of(connect);
+    let key = ObjectKey::of(connect);
     let topics = list_topics(observer, connect, view).await;
-    let certificates =
-        tls_secret_keys(observer, connect, &mut view.observation.prerequisites).await?;
+    let certificates = tls_secret_keys(
+        &observer.reader,
+        &observer.limits,
+        connect,
+        &mut view.observation.prerequisites,
+    )
+    .await?;
     let topics = match topics {
         Ok(topics) => topics,
         // Nobody knows what a pattern stands for, nor who is refused for a topic: all stays as
@@ -231,17 +232,32 @@ async fn add_desired(
             return Ok(());
         }
     };
-    let matched = match matching::matched(observer, connect, &topics).await {
-        Ok(matched) => matched,
-        Err(problem) => {
-            view.observation.requested.problems.push(problem);
-            return Ok(());
-        }
-    };
-    let translated =
-        translate_connectors(observer, connect, (&topics, &matched), secrets, view).await;
+    let matched =
+        match matching::matched(&observer.reader, &observer.limits, connect, &topics).await {
+            Ok(matched) => matched,
+            Err(problem) => {
+                view.observation.requested.problems.push(problem);
+                return Ok(());
+            }
+        };
+    let translated = translate_connectors(
+        &observer.caches,
+        &observer.memory,
+        connect,
+        (&topics, &matched),
+        secrets,
+        view,
+    )
+    .await;
 
-    let ledger = live_object(observer, key, Object::ConfigMap, reading).await?;
+    let ledger = connect_object(
+        &observer.caches,
+        &observer.reader,
+        key,
+        Object::ConfigMap,
+        reading,
+    )
+    .await?;
     let own = ledger.as_ref().filter(|map| !is_foreign(map, key.uid));
     let run = translated
         .iter()
@@ -279,12 +295,12 @@ async fn render_connect(
     noted: &BTreeSet<Object>,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
-    let (key, spec) = (ConnectKey::of(connect), &connect.spec);
+    let (key, spec) = (ObjectKey::of(connect), &connect.spec);
     let (home, cluster) = spec.cluster_ref.target(key.namespace);
     let service = names::client_service(cluster);
     let broker = format!(
         "{service}.{home}.svc.{}:{}",
-        observer.domain,
+        observer.settings.domain,
         names::CLIENT_PORT
     );
     let mut files = BTreeMap::new();
@@ -298,12 +314,12 @@ async fn render_connect(
         ));
         yield_now().await;
     }
-    let secrets = worker_secrets(observer, key, &files, view).await?;
-    let emptied = emptied_secrets(observer, key, &files, noted, view).await?;
-    let noted = find_leftovers(observer, key, spec, noted, view).await?;
+    let secrets = worker_secrets(&observer.reader, key, &files, view).await?;
+    let emptied = emptied_secrets(&observer.reader, key, &files, noted, view).await?;
+    let noted = find_leftovers(&observer.caches, &observer.reader, key, spec, noted, view).await?;
     let metrics = &spec.settings.metrics;
     let monitor = if metrics.enabled && metrics.service_monitor {
-        read_monitor(observer, key).await?
+        read_monitor(&observer.reader, key).await?
     } else {
         Monitor::NotAsked
     };

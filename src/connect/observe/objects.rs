@@ -1,19 +1,17 @@
 //! The live objects of a connect, compared with the desired ones.
 
-use kube::Api;
-use kube::api::DynamicObject;
-use kube::core::{ApiResource, GroupVersionKind};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::{self as fsm, Object};
 use serde_json::Value;
 
 use super::secrets::compare_worker_secret;
 use super::view::ConnectView;
+use crate::k8s::caches::Caches;
 use crate::k8s::compare::{DESIRED_HASH, hash};
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ConnectKey;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, ownership};
-use crate::k8s::read::{Reading, value};
+use crate::k8s::read::{Reader, Reading};
 use crate::k8s::read_cache::Key;
 use crate::names;
 use crate::observer::Observer;
@@ -30,7 +28,7 @@ pub(super) enum Monitor {
 /// Compares the desired objects with the live ones.
 pub(super) async fn compare_connect(
     observer: &Observer,
-    connect: ConnectKey<'_>,
+    connect: ObjectKey<'_>,
     reading: Reading,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
@@ -41,12 +39,20 @@ pub(super) async fn compare_connect(
                 view.live.get(object).cloned()
             }
             Object::Service | Object::Worker(_) => {
-                live_object(observer, connect, *object, reading).await?
+                connect_object(
+                    &observer.caches,
+                    &observer.reader,
+                    connect,
+                    *object,
+                    reading,
+                )
+                .await?
             }
         };
         let presence = match object {
             Object::Secret(index) => compare_worker_secret(
-                observer,
+                &observer.reader,
+                &observer.memory,
                 connect,
                 *index,
                 desired,
@@ -57,7 +63,8 @@ pub(super) async fn compare_connect(
             Object::ServiceMonitor
                 if found.is_none()
                     && observer
-                        .read_cache
+                        .reader
+                        .cache
                         .get::<()>(&monitor_key(connect))
                         .is_some() =>
             {
@@ -66,10 +73,10 @@ pub(super) async fn compare_connect(
             Object::Worker(index) if fsm::is_job(*index) => {
                 job_presence(desired, found.as_ref(), connect.uid)
             }
-            _ => compare_object(observer, desired, found.as_ref(), connect.uid),
+            _ => compare_object(&observer.memory, desired, found.as_ref(), connect.uid),
         };
         if *object == Object::ServiceMonitor && presence == Presence::Current {
-            observer.read_cache.insert(monitor_key(connect), (), 0);
+            observer.reader.cache.insert(monitor_key(connect), (), 0);
         }
         if let Some(found) = found {
             view.live.insert(*object, found);
@@ -82,112 +89,48 @@ pub(super) async fn compare_connect(
 /// The `ServiceMonitor`. Its kind is not Kubernetes' own, so it is not watched, and may not be
 /// installed.
 pub(super) async fn read_monitor(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
 ) -> Result<Monitor, ObserveError> {
-    if observer
-        .read_cache
-        .get::<()>(&monitor_key(connect))
-        .is_some()
-    {
+    if reader.cache.get::<()>(&monitor_key(connect)).is_some() {
         return Ok(Monitor::Exists(None));
     }
-    let (object, name) = (Object::ServiceMonitor, names::connect(connect.name));
-    match dynamic_api(observer, connect.namespace, object)
-        .get(&name)
-        .await
-    {
-        Ok(found) => Ok(Monitor::Exists(Some(value(&found)?))),
-        // Where the kind is known, the answer names the object that is missing.
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            let names_it = status
-                .details
-                .as_ref()
-                .is_some_and(|details| !details.name.is_empty());
-            Ok(if names_it {
-                Monitor::Missing
-            } else {
-                Monitor::NoSuchKind
-            })
-        }
-        Err(error) => Err(ObserveError::reading(
-            object.kind(),
-            connect.namespace,
-            &name,
-        )(error)),
+    match read_object(reader, connect, Object::ServiceMonitor).await {
+        Ok(None) => Ok(Monitor::Missing),
+        Ok(found) => Ok(Monitor::Exists(found)),
+        Err(ObserveError::NoSuchKind { .. }) => Ok(Monitor::NoSuchKind),
+        Err(error) => Err(error),
     }
 }
 
 /// One object of a connect: from the cache or, as the watches show only objects with the
 /// operator's labels and a foreign one need not have them, from the API server.
-pub(super) async fn live_object(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+pub(super) async fn connect_object(
+    caches: &Caches,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
     object: Object,
     reading: Reading,
 ) -> Result<Option<Value>, ObserveError> {
-    let (caches, namespace, name) = (
-        &observer.caches,
-        connect.namespace,
-        object_name(connect.name, object),
-    );
-    let found = match object {
-        _ if reading == Reading::Newest => None,
-        Object::ConfigMap => caches
-            .config_maps
-            .get(namespace, &name)
-            .map(|found| value(found.as_ref())),
-        Object::Service => caches
-            .services
-            .get(namespace, &name)
-            .map(|found| value(found.as_ref())),
-        Object::Worker(index) if fsm::is_job(index) => caches
-            .jobs
-            .get(namespace, &name)
-            .map(|found| value(found.as_ref())),
-        Object::Worker(_) => caches
-            .deployments
-            .get(namespace, &name)
-            .map(|found| value(found.as_ref())),
-        Object::Secret(_) | Object::ServiceMonitor => None,
-    };
-    match found {
-        Some(found) => found.map(Some),
-        None => read_object(observer, connect, object).await,
+    let (kind, name) = (object.kind(), object_name(connect.name, object));
+    match reading {
+        Reading::Cached => reader.owned(caches, kind, connect.namespace, &name).await,
+        Reading::Newest => read_object(reader, connect, object).await,
     }
 }
 
 /// The same from the API server.
 pub(super) async fn read_object(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
     object: Object,
 ) -> Result<Option<Value>, ObserveError> {
     let name = object_name(connect.name, object);
-    let found = dynamic_api(observer, connect.namespace, object)
-        .get_opt(&name)
-        .await;
-    let found = found.map_err(ObserveError::reading(
-        object.kind(),
-        connect.namespace,
-        &name,
-    ))?;
-    found.map(|found| value(&found)).transpose()
-}
-
-fn dynamic_api(observer: &Observer, namespace: &str, object: Object) -> Api<DynamicObject> {
-    let (group, version) = match object {
-        Object::Worker(index) if fsm::is_job(index) => ("batch", "v1"),
-        Object::Worker(_) => ("apps", "v1"),
-        Object::ServiceMonitor => ("monitoring.coreos.com", "v1"),
-        Object::Secret(_) | Object::ConfigMap | Object::Service => ("", "v1"),
-    };
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, object.kind()));
-    Api::namespaced_with(observer.client.clone(), namespace, &resource)
+    reader.json(object.kind(), connect.namespace, &name).await
 }
 
 /// What an observer remembers the `ServiceMonitor` by.
-pub(super) fn monitor_key(connect: ConnectKey<'_>) -> Key {
+pub(super) fn monitor_key(connect: ObjectKey<'_>) -> Key {
     connect.cache_key(Object::ServiceMonitor.kind())
 }
 

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Secret;
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::connect::{self as fsm, Object};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::matching::CONFIG_MAP;
 use super::view::{ConnectView, WorkerSecret};
 use crate::api::RivvenConnect;
-use crate::connect::render;
-use crate::connect::render::File;
 use crate::connect::render::translate::SecretData;
+use crate::connect::render::{self, File};
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::ConnectKey;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, is_foreign, ownership, presence};
 use crate::k8s::permits::Permit;
-use crate::k8s::read::{read_named, value};
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::{Key, OVERHEAD, memory_of};
 use crate::k8s::redact;
+use crate::memory::Memory;
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::Limits;
 
 /// The content of the Secrets that connectors name. `None`: there is no such Secret.
 pub(super) type Secrets = BTreeMap<String, Option<Arc<SecretData>>>;
@@ -77,7 +77,8 @@ impl Size {
 /// Which keys the Secret with the certificates has. `None`: TLS is not asked for, or there is
 /// none.
 pub(super) async fn tls_secret_keys(
-    observer: &Observer,
+    reader: &Reader,
+    limits: &Limits,
     connect: &RivvenConnect,
     prerequisites: &mut Vec<Prerequisite>,
 ) -> Result<Option<BTreeSet<String>>, ObserveError> {
@@ -85,7 +86,7 @@ pub(super) async fn tls_secret_keys(
     let Some(name) = tls.cert_secret_name.as_ref().filter(|_| tls.enabled) else {
         return Ok(None);
     };
-    let secret = secret_data(observer, ConnectKey::of(connect).namespace, name).await?;
+    let secret = secret_data(reader, limits, ObjectKey::of(connect).namespace, name).await?;
     prerequisites.push(Prerequisite {
         what: format!("Secret {name}"),
         present: Some(secret.is_some()),
@@ -97,12 +98,13 @@ pub(super) async fn tls_secret_keys(
 /// too much, the rest is not read, and `problems` has one more. The caller holds `permit` while it
 /// holds large ones.
 pub(super) async fn connector_secrets(
-    observer: &Observer,
+    reader: &Reader,
+    limits: &Limits,
     connect: &RivvenConnect,
     problems: &mut Vec<String>,
     permit: &mut Option<Permit>,
 ) -> Result<Secrets, ObserveError> {
-    let namespace = ConnectKey::of(connect).namespace;
+    let namespace = ObjectKey::of(connect).namespace;
     let sources = connect
         .spec
         .sources
@@ -121,7 +123,7 @@ pub(super) async fn connector_secrets(
     }
     let (mut secrets, mut size) = (Secrets::new(), Size::default());
     for (name, connectors) in uses {
-        let mut secret = secret_data(observer, namespace, name).await?;
+        let mut secret = secret_data(reader, limits, namespace, name).await?;
         if let Some(data) = &secret {
             size.add(data, connectors);
         }
@@ -132,8 +134,8 @@ pub(super) async fn connector_secrets(
         if size.copies > LARGE && permit.is_none() {
             // Many connects may wait here, and none may hold a large Secret meanwhile.
             drop(secret);
-            *permit = Some(observer.large_secrets.acquire(namespace).await);
-            secret = secret_data(observer, namespace, name).await?;
+            *permit = Some(limits.large_secrets.acquire(namespace).await);
+            secret = secret_data(reader, limits, namespace, name).await?;
         }
         secrets.insert(name.clone(), secret);
     }
@@ -143,17 +145,18 @@ pub(super) async fn connector_secrets(
 /// The content of a Secret. The Secret is read again after a while, so that a change of it is
 /// seen.
 async fn secret_data(
-    observer: &Observer,
+    reader: &Reader,
+    limits: &Limits,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Arc<SecretData>>, ObserveError> {
     let key = Key::shared(namespace, format!("data of {name}"));
-    if let Some(data) = observer.read_cache.get(&key) {
+    if let Some(data) = reader.cache.get(&key) {
         return Ok(Some(data));
     }
     // The size is not known before the Secret is in memory.
-    let _reading = observer.secret_reads.acquire(namespace).await;
-    let Some(secret) = read_named::<Secret>(observer, namespace, name).await? else {
+    let _reading = limits.secret_reads.acquire(namespace).await;
+    let Some(secret) = reader.get::<Secret>(namespace, name).await? else {
         return Ok(None);
     };
     let data: SecretData = secret
@@ -166,24 +169,22 @@ async fn secret_data(
     let bytes = data
         .iter()
         .map(|(key, value)| key.len() + value.len() + OVERHEAD);
-    observer
-        .read_cache
-        .insert(key, Arc::clone(&data), bytes.sum());
+    reader.cache.insert(key, Arc::clone(&data), bytes.sum());
     Ok(Some(data))
 }
 
 /// Adds the workers' own Secrets to the view, and gives the salted hash of what each is to
 /// hold.
 pub(super) async fn worker_secrets(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
     files: &BTreeMap<u32, File>,
     view: &mut ConnectView,
 ) -> Result<BTreeMap<u32, String>, ObserveError> {
     let mut hashes = BTreeMap::new();
     for (index, file) in files.iter().filter(|(_, file)| !file.variables.is_empty()) {
         yield_now().await;
-        let found = worker_secret(observer, connect, *index, &file.variables).await?;
+        let found = worker_secret(reader, connect, *index, &file.variables).await?;
         let salt = found
             .as_ref()
             .filter(|live| !is_foreign(live, connect.uid))
@@ -209,8 +210,8 @@ pub(super) async fn worker_secrets(
 /// still holds some. Such Secrets are emptied: deleting them would need a right over every
 /// Secret.
 pub(super) async fn emptied_secrets(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
     files: &BTreeMap<u32, File>,
     noted: &BTreeSet<Object>,
     view: &mut ConnectView,
@@ -226,7 +227,7 @@ pub(super) async fn emptied_secrets(
         {
             continue;
         }
-        let Some(live) = worker_secret(observer, connect, index, &none).await? else {
+        let Some(live) = worker_secret(reader, connect, index, &none).await? else {
             continue;
         };
         let wanted = WorkerSecret {
@@ -244,30 +245,27 @@ pub(super) async fn emptied_secrets(
 
 /// A worker's Secret. One that was seen to be as wanted is not read again for a while.
 pub(super) async fn worker_secret(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
     index: u32,
     variables: &BTreeMap<String, String>,
 ) -> Result<Option<Value>, ObserveError> {
     let key = worker_key(connect, index);
-    if let Some(live) = observer.read_cache.get::<Arc<Value>>(&key)
+    if let Some(live) = reader.cache.get::<Arc<Value>>(&key)
         && data(&live).is_some_and(|data| holds(&data, variables))
     {
         return Ok(Some(live.as_ref().clone()));
     }
-    let secret = read_named::<Secret>(
-        observer,
-        connect.namespace,
-        &names::worker(connect.name, index),
-    )
-    .await?;
-    let Some(live) = secret.as_ref().map(value).transpose()? else {
+    let secret = reader
+        .get::<Secret>(connect.namespace, &names::worker(connect.name, index))
+        .await?;
+    let Some(live) = secret.map(|secret| json!(secret)) else {
         return Ok(None);
     };
     let is_ours = ownership(&live, connect.uid) == Presence::Current;
     if is_ours && data(&live).is_some_and(|data| holds(&data, variables)) {
-        observer
-            .read_cache
+        reader
+            .cache
             .insert(key, Arc::new(live.clone()), memory_of(&live));
     }
     Ok(Some(live))
@@ -275,26 +273,27 @@ pub(super) async fn worker_secret(
 
 /// A Secret that holds what it should may still have the metadata of an earlier spec.
 pub(super) fn compare_worker_secret(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    memory: &Memory,
+    connect: ObjectKey<'_>,
     index: u32,
     desired: &Value,
     live: Option<&Value>,
     wanted: Option<&WorkerSecret>,
 ) -> Presence {
     let presence = match secret_presence(live, wanted, connect.uid) {
-        Presence::Current => compare_object(observer, desired, live, connect.uid),
+        Presence::Current => compare_object(memory, desired, live, connect.uid),
         other => other,
     };
     if presence != Presence::Current {
         // It is about to be written, and what is remembered of it will be outdated.
-        observer.read_cache.remove(&worker_key(connect, index));
+        reader.cache.remove(&worker_key(connect, index));
     }
     presence
 }
 
 /// What an observer remembers the Secret of a worker by.
-fn worker_key(connect: ConnectKey<'_>, index: u32) -> Key {
+fn worker_key(connect: ObjectKey<'_>, index: u32) -> Key {
     connect.cache_key(format!("variables of worker {index}"))
 }
 

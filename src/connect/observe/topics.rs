@@ -11,8 +11,9 @@ use super::view::{ConnectView, sink_id, source_id};
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenConnect, RivvenTopic};
 use crate::broker::topic_config;
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::place;
-use crate::k8s::key::{ClusterKey, ConnectKey};
+use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
@@ -40,8 +41,8 @@ pub(super) async fn list_topics(
     let (home, name) = connect
         .spec
         .cluster_ref
-        .target(ConnectKey::of(connect).namespace);
-    let cluster = ClusterKey {
+        .target(ObjectKey::of(connect).namespace);
+    let cluster = ObjectKey {
         namespace: home,
         name,
         uid,
@@ -66,17 +67,13 @@ pub(super) async fn list_topics(
 
 /// The topics of this connect that a `RivvenTopic` is about, which is there to make them, and
 /// may; or that one may be about, where it cannot be read.
-pub(super) fn managed_topics(
-    observer: &Observer,
-    connect: &RivvenConnect,
-) -> BTreeMap<String, String> {
+pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, String> {
     let (home, cluster) = connect
         .spec
         .cluster_ref
-        .target(ConnectKey::of(connect).namespace);
+        .target(ObjectKey::of(connect).namespace);
     let is_to_make = |(namespace, name): &(String, String)| {
-        let found = observer
-            .caches
+        let found = caches
             .topics
             .get(namespace, name)
             .and_then(|found| found.at_least_outline());
@@ -84,11 +81,10 @@ pub(super) fn managed_topics(
             found.metadata.deletion_timestamp.is_none()
                 && found.spec.cluster_ref.target(namespace) == (home, cluster)
         });
-        refers && may_refer(observer, home, cluster, namespace)
+        refers && may_refer(caches, home, cluster, namespace)
     };
     let maker = |topic: &str| {
-        observer
-            .caches
+        caches
             .topic_names
             .about(home, cluster, topic)
             .into_iter()
@@ -106,7 +102,7 @@ pub(super) fn managed_topics(
         .iter()
         .filter(|sink| sink.enabled)
         .flat_map(|sink| &sink.topics);
-    let unread = unreadable_scopes::<RivvenTopic>(observer, home, cluster);
+    let unread = unreadable_scopes::<RivvenTopic>(caches, home, cluster);
     let unread = unread.first().map(|scope| {
         format!(
             "a RivvenTopic in {} may be to make it: the operator cannot read it",

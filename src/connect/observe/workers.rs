@@ -1,7 +1,6 @@
 //! The workers of a connect: their Deployments and pods, what each runs, and what it says.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -9,22 +8,23 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use kube::api::ListParams;
-use kube::core::NamespaceResourceScope;
-use kube::{Api, Resource, ResourceExt};
+use kube::{Resource, ResourceExt};
 use rivven_fsm::connect::{self as fsm, Connector, Runs};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::secrets::silence;
 use super::view::source_id;
 use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::broker::Brokers;
 use crate::connect::render::source_hash;
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::lean::Lean;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::why_no_pod_of_job;
-use crate::k8s::key::ConnectKey;
+use crate::k8s::key::{Namespaced, ObjectKey};
 use crate::k8s::pod;
+use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
@@ -146,8 +146,8 @@ impl Existing {
 }
 
 /// The workers of a connect as the caches show them.
-pub(super) fn cached_workers(observer: &Observer, connect: ConnectKey<'_>) -> Existing {
-    let (caches, namespace) = (&observer.caches, connect.namespace);
+pub(super) fn cached_workers(caches: &Caches, connect: ObjectKey<'_>) -> Existing {
+    let namespace = connect.namespace;
     Existing::of(
         connect.uid,
         caches
@@ -164,29 +164,22 @@ pub(super) fn cached_workers(observer: &Observer, connect: ConnectKey<'_>) -> Ex
 
 /// The workers of a connect as the API server has them now.
 pub(super) async fn live_workers(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    reader: &Reader,
+    connect: ObjectKey<'_>,
 ) -> Result<Existing, ObserveError> {
     let (deployments, jobs, pods) = tokio::try_join!(
-        list_labelled(observer, connect),
-        list_labelled(observer, connect),
-        list_labelled(observer, connect)
+        list_labelled(reader, connect),
+        list_labelled(reader, connect),
+        list_labelled(reader, connect)
     )?;
     Ok(Existing::of(connect.uid, deployments, jobs, pods))
 }
 
-async fn list_labelled<K>(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
-) -> Result<Vec<Arc<K>>, ObserveError>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned
-        + Lean,
-{
-    let api = Api::<K>::namespaced(observer.client.clone(), connect.namespace);
+async fn list_labelled<K: Namespaced + Lean>(
+    reader: &Reader,
+    connect: ObjectKey<'_>,
+) -> Result<Vec<Arc<K>>, ObserveError> {
+    let api = reader.api::<K>(connect.namespace);
     let label = format!("{}={}", names::CONNECT, connect.name);
     // Anybody may have put the label on whatever there is in the namespace.
     let mut params = ListParams::default().labels(&label).limit(PAGE);
@@ -216,7 +209,7 @@ pub(super) async fn observe_workers(
     runs: &Runs,
     templates: &BTreeMap<u32, String>,
 ) -> Vec<fsm::Worker> {
-    let (key, health) = (ConnectKey::of(connect), &connect.spec.settings.health);
+    let (key, health) = (ObjectKey::of(connect), &connect.spec.settings.health);
     let indices: BTreeSet<u32> = existing
         .indices()
         .into_iter()
@@ -241,7 +234,7 @@ pub(super) async fn observe_workers(
             && let Some(up) = worker.current().filter(|_| worker.is_up())
             && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
         {
-            worker.answer = query_worker(observer, key, index, pod, health.port).await;
+            worker.answer = query_worker(&observer.brokers, key, index, pod, health.port).await;
         }
         let is_awaited =
             fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.ended);
@@ -250,7 +243,9 @@ pub(super) async fn observe_workers(
             .as_mut()
             .filter(|job| is_awaited && !job.deleting)
         {
-            job.refused = why_no_pod_of_job(observer, key.namespace, &job.uid).await;
+            job.refused =
+                why_no_pod_of_job(&observer.reader, &observer.memory, key.namespace, &job.uid)
+                    .await;
         }
         if pods
             .iter()
@@ -264,8 +259,8 @@ pub(super) async fn observe_workers(
 }
 
 async fn query_worker(
-    observer: &Observer,
-    connect: ConnectKey<'_>,
+    brokers: &Brokers,
+    connect: ObjectKey<'_>,
     index: u32,
     pod: &Pod,
     port: u16,
@@ -274,8 +269,7 @@ async fn query_worker(
     let (Some(address), Some(incarnation)) = (address, pod::incarnation(pod)) else {
         return fsm::Answer::NotAsked;
     };
-    observer
-        .brokers
+    brokers
         .worker(&address, &names::worker(connect.name, index), incarnation)
         .await
 }

@@ -21,9 +21,12 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Resource, ResourceExt};
 use parking_lot::Mutex;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use self::packed::Packed;
 use self::progress::Progress;
+use super::key::Namespaced;
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
 
 /// The cache of one kind over all watched namespaces.
@@ -200,31 +203,41 @@ impl Caches {
         uids.into_iter().flatten().collect()
     }
 
-    /// The version at which an object that the operator made stands in its cache, 0 if it does not.
-    /// `None`: nobody watches objects of this kind.
+    /// Returns an owned object as JSON, if its kind is watched and the cache has it.
+    pub(crate) fn json(&self, kind: &str, namespace: &str, name: &str) -> Option<Value> {
+        self.owned(kind)?.json(namespace, name)
+    }
+
+    /// Returns the cached version of an owned object, 0 if there is none, and `None` if its kind is
+    /// not watched.
     pub(crate) fn version(&self, kind: &str, namespace: &str, name: &str) -> Option<u64> {
-        fn of<K>(cache: &Cache<K>, namespace: &str, name: &str) -> u64
-        where
-            K: Resource<DynamicType = ()> + Clone + Debug + 'static,
-        {
-            let object = cache.get(namespace, name);
-            let version = object.and_then(|object| object.resource_version());
-            version
-                .and_then(|version| version.parse().ok())
-                .unwrap_or(0)
-        }
+        Some(self.owned(kind)?.version(namespace, name).unwrap_or(0))
+    }
+
+    fn owned(&self, kind: &str) -> Option<&dyn AnyCache> {
         Some(match kind {
-            "StatefulSet" => of(&self.stateful_sets, namespace, name),
-            "Deployment" => of(&self.deployments, namespace, name),
-            "Job" => of(&self.jobs, namespace, name),
-            "CronJob" => of(&self.cron_jobs, namespace, name),
-            "Service" => of(&self.services, namespace, name),
-            "ConfigMap" => of(&self.config_maps, namespace, name),
-            "PodDisruptionBudget" => of(&self.budgets, namespace, name),
-            "NetworkPolicy" => of(&self.policies, namespace, name),
-            "Ingress" => of(&self.ingresses, namespace, name),
+            "StatefulSet" => &self.stateful_sets,
+            "Deployment" => &self.deployments,
+            "Job" => &self.jobs,
+            "CronJob" => &self.cron_jobs,
+            "Service" => &self.services,
+            "ConfigMap" => &self.config_maps,
+            "PodDisruptionBudget" => &self.budgets,
+            "NetworkPolicy" => &self.policies,
+            "Ingress" => &self.ingresses,
             _ => return None,
         })
+    }
+
+    /// Returns whether a cluster exists, is not malformed, and satisfies the `predicate`.
+    pub(crate) fn is_cluster(
+        &self,
+        namespace: &str,
+        name: &str,
+        predicate: impl FnOnce(&RivvenCluster) -> bool,
+    ) -> bool {
+        let found = self.clusters.get(namespace, name);
+        found.is_some_and(|found| found.0.as_ref().is_ok_and(predicate))
     }
 
     /// Waits until an object can be reconciled: what is there was listed, and elsewhere too, or it
@@ -233,5 +246,20 @@ impl Caches {
         self.progress
             .wait(object.namespace.as_deref().unwrap_or_default())
             .await;
+    }
+}
+
+trait AnyCache {
+    fn json(&self, namespace: &str, name: &str) -> Option<Value>;
+    fn version(&self, namespace: &str, name: &str) -> Option<u64>;
+}
+
+impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
+    fn json(&self, namespace: &str, name: &str) -> Option<Value> {
+        Some(json!(*self.get(namespace, name)?))
+    }
+
+    fn version(&self, namespace: &str, name: &str) -> Option<u64> {
+        self.get(namespace, name)?.resource_version()?.parse().ok()
     }
 }

@@ -1,13 +1,14 @@
 //! Writing one desired object: created if absent, replaced if ours and different, never touched
 //! otherwise.
 
-use kube::api::{DeleteParams, DynamicObject, PostParams, Preconditions, PropagationPolicy};
+use kube::api::{DynamicObject, PostParams, PropagationPolicy};
 use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::error::{StepError, StepResult};
 use super::executor::Executor;
+use super::patch::{conflict_if_gone, only_uid};
 use crate::k8s::merge::{merged, stamped};
 use crate::k8s::{compare, written};
 
@@ -15,7 +16,7 @@ use crate::k8s::{compare, written};
 pub const MANAGER: &str = "rivven-operator";
 
 /// The API for a manifest's kind in its namespace.
-pub(crate) fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepError> {
+fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepError> {
     let text = |pointer: &str| {
         manifest
             .pointer(pointer)
@@ -51,17 +52,28 @@ impl Executor {
             ));
         };
         let is_there = live.is_some_and(|live| !live["metadata"]["uid"].is_null());
-        let object = match live {
+        let mut object = match live {
             Some(live) => merged(desired, live),
             None => stamped(desired),
         };
-        let made = if is_there {
-            replace(&self.client, object, secret).await?
-        } else {
-            create(&self.client, object, secret).await?
+        // The data of a Secret is not part of the hash, because a digest of a token must stay secret too.
+        if let Some(secret) = secret {
+            object["stringData"] = secret;
+        }
+        let api = api_of(&self.client, &object)?;
+        let object: DynamicObject = serde_json::from_value(object).map_err(|error| {
+            StepError::Internal(format!("a rendered object is malformed: {error}"))
+        })?;
+        let params = PostParams {
+            field_manager: Some(MANAGER.to_owned()),
+            ..PostParams::default()
         };
-        let made =
-            serde_json::to_value(made).map_err(|error| StepError::Internal(error.to_string()))?;
+        // Both fail with 409 and write nothing if the object has changed or appeared since it was read.
+        let made = if is_there {
+            json!(api.replace(&object.name_any(), &params, &object).await?)
+        } else {
+            json!(api.create(&params, &object).await?)
+        };
         written::record(&self.memory, desired, &made);
         let text = |pointer| desired.pointer(pointer).and_then(Value::as_str);
         let [kind, name] = ["/kind", "/metadata/name"].map(|of| text(of).unwrap_or_default());
@@ -76,78 +88,18 @@ impl Executor {
     }
 }
 
-/// Creates the object. Only if it is absent: `POST`, so that an object somebody else made in the
-/// meantime is answered with 409 and stays as it is. `secret` is written with it and is no part of
-/// the hash: a digest of a token is nobody's to read.
-async fn create(
-    client: &Client,
-    mut object: Value,
-    secret: Option<Value>,
-) -> Result<DynamicObject, StepError> {
-    if let Some(secret) = secret {
-        object["stringData"] = secret;
-    }
-    let api = api_of(client, &object)?;
-    let params = PostParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PostParams::default()
-    };
-    Ok(api.create(&params, &parse(object)?).await?)
-}
-
-/// Replaces the live object. The `resourceVersion` is the one it was compared at: a stale read is
-/// answered with 409 and writes nothing. `secret` as in [`create()`].
-async fn replace(
-    client: &Client,
-    mut object: Value,
-    secret: Option<Value>,
-) -> Result<DynamicObject, StepError> {
-    if let Some(secret) = secret {
-        object["stringData"] = secret;
-    }
-    let api = api_of(client, &object)?;
-    let object = parse(object)?;
-    let params = PostParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PostParams::default()
-    };
-    Ok(api.replace(&object.name_any(), &params, &object).await?)
-}
-
-/// Deletes this very object and no other of its name. A Job stays until its pods are gone: they hold
-/// what it writes.
-pub(crate) async fn delete(client: &Client, live: &Value, uid: &str) -> Result<(), StepError> {
-    let name = live
-        .pointer("/metadata/name")
-        .and_then(Value::as_str)
-        .unwrap_or_default();
-    let preconditions = Some(Preconditions {
-        uid: Some(uid.to_owned()),
-        resource_version: None,
-    });
-    match api_of(client, live)?
-        .delete(
-            name,
-            &DeleteParams {
-                preconditions,
-                propagation_policy: (live["kind"] == "Job")
-                    .then_some(PropagationPolicy::Foreground),
-                ..DeleteParams::default()
-            },
-        )
-        .await
-    {
-        // Somebody was faster, or the cache does not show yet that it was us.
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            Err(StepError::Moved(status.message))
-        }
-        done => Ok(done.map(drop)?),
-    }
-}
-
-fn parse(value: Value) -> Result<DynamicObject, StepError> {
-    serde_json::from_value(value)
-        .map_err(|error| StepError::Internal(format!("a rendered object is malformed: {error}")))
+/// Deletes an owned object. A Job stays until its pods are gone, because they hold its volumes.
+pub(crate) async fn delete_owned(
+    executor: &Executor,
+    live: Option<&Value>,
+    uid: &str,
+) -> StepResult {
+    let live = live.unwrap_or(&Value::Null);
+    let [kind, name] = [&live["kind"], &live["metadata"]["name"]].map(|v| v.as_str().unwrap_or(""));
+    let policy = (kind == "Job").then_some(PropagationPolicy::Foreground);
+    let api = api_of(&executor.client, live)?;
+    conflict_if_gone(api.delete(name, &only_uid(uid, policy)).await)?;
+    Ok(format!("{kind} {name} deleted"))
 }
 
 /// Bytes of randomness in an admin token.

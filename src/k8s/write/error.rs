@@ -71,6 +71,15 @@ impl From<crate::broker::Error> for StepError {
 }
 
 impl StepError {
+    /// The state has changed since it was observed.
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        Self::Moved(message.into())
+    }
+
+    pub(crate) fn into_remembered_rejection(self) -> Self {
+        Self::Noted(self.to_string())
+    }
+
     pub(crate) const fn is_remembered_rejection(&self) -> bool {
         matches!(self, Self::Noted(_))
     }

@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
-use kube::Client;
 use kube::runtime::events::Reporter;
+use kube::{Api, Client};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
 use super::apply::MANAGER;
 use super::error::StepError;
 use super::event_correlator::EventCorrelator;
+use crate::k8s::key::Namespaced;
 use crate::memory::Memory;
 use crate::process::leader::Rights;
 
@@ -43,6 +44,10 @@ impl Executor {
         }
     }
 
+    pub(crate) fn api<K: Namespaced>(&self, namespace: &str) -> Api<K> {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
     /// Asked before every single write. Kubernetes has no fencing. Two things close the race
     /// between an old leader that is slow and the new one: no write begins after the old leader's
     /// own deadline, and every write that could hurt carries a uid or a resourceVersion.
@@ -66,7 +71,7 @@ impl Executor {
             Rights::Guarded(until) => {
                 sleep_until(until).await;
                 let why = "an earlier leader could write until now";
-                Err(StepError::Moved(why.to_owned()))
+                Err(StepError::conflict(why))
             }
         }
     }

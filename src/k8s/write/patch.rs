@@ -1,34 +1,26 @@
-//! Writing the metadata of a custom resource. The rest of it is its user's.
-
-use std::fmt::Debug;
+//! Patches, deletes and evicts objects, each with a precondition.
 
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions, PropagationPolicy};
-use kube::core::{NamespaceResourceScope, Request};
-use kube::{Api, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
+use kube::core::Request;
 use serde_json::{Value, json};
 
 use super::error::StepError;
 use super::executor::Executor;
 use crate::k8s::caches::shallow::Shallow;
+use crate::k8s::key::Namespaced;
 use crate::k8s::remembered;
 use crate::names;
 
 impl Executor {
     /// Puts an annotation on this very object.
-    pub(crate) async fn annotate<K>(
+    pub(crate) async fn annotate<K: Namespaced>(
         &self,
         object: &mut K,
         name: &str,
         value: &str,
-    ) -> Result<(), StepError>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug,
-    {
+    ) -> Result<(), StepError> {
         let uid = object.uid();
         self.write_metadata(
             object,
@@ -38,19 +30,12 @@ impl Executor {
     }
 
     /// The steps that follow, and the next look, must know of the version that this makes.
-    pub(crate) async fn write_metadata<K>(
+    pub(crate) async fn write_metadata<K: Namespaced>(
         &self,
         object: &mut K,
         metadata: Value,
-    ) -> Result<(), StepError>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug,
-    {
-        let api =
-            Api::<K>::namespaced(self.client.clone(), &object.namespace().unwrap_or_default());
+    ) -> Result<(), StepError> {
+        let api = self.api::<K>(&object.namespace().unwrap_or_default());
         let patch = Patch::Merge(json!({ "metadata": metadata }));
         let written = api
             .patch_metadata(&object.name_any(), &PatchParams::default(), &patch)
@@ -58,62 +43,30 @@ impl Executor {
         *object.meta_mut() = written.metadata;
         Ok(())
     }
-}
 
-impl Executor {
     /// Merges a patch into an object; preconditions stand in its metadata.
-    pub(crate) async fn merge<K>(
+    pub(crate) async fn merge<K: Namespaced>(
         &self,
         namespace: &str,
         name: &str,
         patch: Value,
-    ) -> Result<(), StepError>
-    where
-        K: kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>
-            + Clone
-            + serde::de::DeserializeOwned
-            + std::fmt::Debug,
-    {
-        let api = Api::<K>::namespaced(self.client.clone(), namespace);
+    ) -> Result<(), StepError> {
+        let api = self.api::<K>(namespace);
         api.patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await?;
         Ok(())
     }
 
     /// Deletes this very object and no other of its name.
-    pub(crate) async fn delete<K>(
+    pub(crate) async fn delete<K: Namespaced>(
         &self,
         namespace: &str,
         name: &str,
         uid: &str,
         propagation_policy: Option<PropagationPolicy>,
-    ) -> Result<(), StepError>
-    where
-        K: kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>
-            + Clone
-            + serde::de::DeserializeOwned
-            + std::fmt::Debug,
-    {
-        let preconditions = Some(Preconditions {
-            uid: Some(uid.to_owned()),
-            resource_version: None,
-        });
-        let params = DeleteParams {
-            preconditions,
-            propagation_policy,
-            ..DeleteParams::default()
-        };
-        match Api::<K>::namespaced(self.client.clone(), namespace)
-            .delete(name, &params)
-            .await
-        {
-            Ok(_) => Ok(()),
-            // Somebody was quicker.
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                Err(StepError::Moved(status.message))
-            }
-            Err(error) => Err(error.into()),
-        }
+    ) -> Result<(), StepError> {
+        let params = only_uid(uid, propagation_policy);
+        conflict_if_gone(self.api::<K>(namespace).delete(name, &params).await)
     }
 
     /// Evicts a pod: the API server counts it against the disruption budget, so that a drain and
@@ -124,29 +77,20 @@ impl Executor {
         pod: &str,
         uid: &str,
     ) -> Result<(), StepError> {
-        let this_one = DeleteParams {
-            preconditions: Some(Preconditions {
-                uid: Some(uid.to_owned()),
-                resource_version: None,
-            }),
-            ..DeleteParams::default()
-        };
         let params = EvictParams {
-            delete_options: Some(this_one),
+            delete_options: Some(only_uid(uid, None)),
             ..EvictParams::default()
         };
-        let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
+        let api = self.api::<Pod>(namespace);
         api.evict(pod, &params).await?;
         Ok(())
     }
 
-    pub(crate) async fn set_finalizer<K>(&self, object: &K, wanted: bool) -> Result<(), StepError>
-    where
-        K: kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>
-            + Clone
-            + serde::de::DeserializeOwned
-            + std::fmt::Debug,
-    {
+    pub(crate) async fn set_finalizer<K: Namespaced>(
+        &self,
+        object: &K,
+        wanted: bool,
+    ) -> Result<(), StepError> {
         self.may_write()?;
         let mut finalizers: Vec<String> = object
             .finalizers()
@@ -181,5 +125,26 @@ impl Executor {
             Err(kube::Error::Api(status)) if status.code == 404 && !wanted => Ok(()),
             done => Ok(done.map(drop)?),
         }
+    }
+}
+
+pub(super) fn only_uid(uid: &str, propagation_policy: Option<PropagationPolicy>) -> DeleteParams {
+    DeleteParams {
+        preconditions: Some(Preconditions {
+            uid: Some(uid.to_owned()),
+            resource_version: None,
+        }),
+        propagation_policy,
+        ..DeleteParams::default()
+    }
+}
+
+/// Somebody else has deleted the object, or the cache does not show yet that we did.
+pub(crate) fn conflict_if_gone<T>(answer: kube::Result<T>) -> Result<(), StepError> {
+    match answer {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            Err(StepError::conflict(status.message))
+        }
+        answer => Ok(answer.map(drop)?),
     }
 }

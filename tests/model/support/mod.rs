@@ -323,9 +323,9 @@ impl Operator {
         let (sim, looking) = (session.sim(), client.clone());
         let context = |caches| {
             let observer = Observer::new(looking, caches, brokers, "cluster.local".to_owned())
-                .asking(kubelets)
-                .allowing(self.allowed.clone())
-                .backing_up_by(Some("operator:test"));
+                .with_kubelets(kubelets)
+                .with_allowed(self.allowed.clone())
+                .with_backup_image(Some("operator:test"));
             Context::new(observer, executor, self.metrics.clone(), self.resync)
                 .with_clock(move || sim.now())
                 .injecting_panics(true)

@@ -188,7 +188,7 @@ async fn operate(
         BrokerAccess::Auto | BrokerAccess::PortForward => Access::PortForward(client.clone()),
     };
     let counted = metrics.clone();
-    let brokers = Brokers::listing(
+    let brokers = Brokers::with_resync(
         access,
         Arc::new(move |operation, outcome, took| {
             let outcome = match outcome {

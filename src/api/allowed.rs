@@ -7,8 +7,10 @@ use std::str::FromStr;
 use rivven_fsm::cluster::Object;
 use serde::Deserialize;
 
+use super::cluster::RivvenClusterSpec;
 use super::common::reference;
-use super::{InheritedMetadata, RivvenClusterSpec, RivvenConnectSpec};
+use super::connect::RivvenConnectSpec;
+use super::metadata::InheritedMetadata;
 
 /// The values `allowed` of the operator's chart. What is not said is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

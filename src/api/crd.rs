@@ -8,7 +8,11 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt;
 use serde_json::json;
 
-use super::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use super::backup::RivvenBackup;
+use super::cluster::RivvenCluster;
+use super::connect::RivvenConnect;
+use super::restore::RivvenRestore;
+use super::topic::RivvenTopic;
 
 /// Every CRD.
 pub fn crds() -> Vec<CustomResourceDefinition> {

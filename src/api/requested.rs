@@ -4,20 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::EnvVar;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Exposure;
+use rivven_fsm::cluster::{self, Exposure};
 use rivven_fsm::window::Window;
-use rivven_fsm::{cluster, schedule, topic};
+use rivven_fsm::{schedule, topic};
 use serde_json::Value;
 
-use super::cluster::{ExternalAccessSpec, ExternalAccessType, MaintenanceWindow};
+use super::backup::RivvenBackupSpec;
+use super::cluster::{
+    ExternalAccessSpec, ExternalAccessType, MaintenanceWindow, RivvenClusterSpec,
+};
 use super::common::release;
+use super::connect::RivvenConnectSpec;
 use super::metadata::{annotation_problems, is_own, label_problems};
 use super::pods::{PodFields, resource_problems};
 use super::quantity::bytes;
+use super::restore::RivvenRestoreSpec;
 use super::security::AuthMechanism;
-use super::{
-    RivvenBackupSpec, RivvenClusterSpec, RivvenConnectSpec, RivvenRestoreSpec, RivvenTopic,
-};
+use super::topic::RivvenTopic;
 use crate::broker::topic_config;
 
 /// Prefix of the variables that configure brokers. The operator sets many of them, in each version

@@ -21,8 +21,8 @@ pub(crate) async fn backup_step(
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::Note(_) | Step::Apply(_) => executor.may_write()?,
-        Step::Delete { .. } => executor.may_act().await?,
+        Step::Note(_) | Step::Apply(_) => executor.ensure_leader()?,
+        Step::Delete { .. } => executor.ensure_sole_leader().await?,
     }
     match step {
         Step::Note(success) => record_success(executor, backup, success, &[]).await,
@@ -55,7 +55,7 @@ pub(crate) async fn record_success(
     success: &Success,
     protected: &[String],
 ) -> StepResult {
-    executor.may_write()?;
+    executor.ensure_leader()?;
     let last = LastBackup {
         success: success.clone(),
         protected: protected.to_vec(),

@@ -19,7 +19,7 @@ use crate::api::backup::Retention;
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::jobs::{Attempt, has_ended, of_job, outcome, pods_of_jobs, read_progress};
+use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::ownership::{compare_object, is_controlled};
 use crate::k8s::pod;
@@ -114,7 +114,7 @@ pub(crate) async fn observe_backup(
             ),
         },
         // The records of a broker that refuses writes can still be saved.
-        cluster: canary::referred_despite(
+        cluster: canary::resolve_cluster_despite(
             &observer.caches,
             namespace,
             &spec.cluster_ref,
@@ -178,7 +178,7 @@ pub(crate) async fn observe_backup(
     for (object, desired) in &desired {
         let live = live.get(object);
         let presence = match object {
-            Object::Job => of_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
+            Object::Job => compare_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
             Object::CronJob => compare_object(&observer.memory, desired, live, uid),
         };
         observation.objects.push((*object, presence));
@@ -206,7 +206,7 @@ fn desired_cron_job(caches: &Caches, backup: &RivvenBackup, input: &render::Inpu
     if caches.is_cluster(input.namespace, cluster, canary::are_records_gone) {
         spec.retention = Retention::default();
     }
-    render::confirming(
+    render::cron_job_with_confirmations(
         &render::Input {
             spec: &spec,
             ..*input

@@ -83,7 +83,7 @@ pub fn cron_job(input: &Input<'_>) -> Value {
 }
 
 /// The CronJob, whose runs confirm the loss of these restore points.
-pub(crate) fn confirming(input: &Input<'_>, points: &[&str]) -> Value {
+pub(crate) fn cron_job_with_confirmations(input: &Input<'_>, points: &[&str]) -> Value {
     let mut cron_job = cron_job(input);
     let env = cron_job.pointer_mut("/spec/jobTemplate/spec/template/spec/containers/0/env");
     if let Some(Value::Array(env)) = env.filter(|_| !points.is_empty()) {
@@ -99,7 +99,7 @@ fn job_spec(input: &Input<'_>) -> Value {
     let number = |number: Option<u32>| number.map(|number| number.to_string());
     let mut options = vec![
         ("--broker", Some(format!("{broker}:{}", names::CLIENT_PORT))),
-        ("--output", Some(archive_job::place(&spec.destination))),
+        ("--output", Some(archive_job::location(&spec.destination))),
     ];
     options.extend(archive_job::topics(&spec.topics));
     options.extend([

@@ -6,7 +6,7 @@ use rivven_fsm::{Decision, backup};
 
 use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
+use crate::k8s::write::status::{conditions, kubernetes_time, percent};
 
 /// The status of a backup. `next`: when the next one begins.
 pub fn build(
@@ -23,7 +23,7 @@ pub fn build(
         reason: Some(decision.reason.as_str().to_owned()),
         message: Some(decision.message.clone()),
         observed_generation: object.metadata.generation,
-        progress: progress.map(hundredths),
+        progress: progress.map(percent),
         last_success: last.map(|last| kubernetes_time(last.at)),
         recoverable_until: last.map(|last| kubernetes_time(last.until)),
         next: next.map(kubernetes_time),

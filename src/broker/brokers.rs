@@ -62,13 +62,13 @@ impl Known {
 impl Brokers {
     /// Brokers that are reached by `access`.
     pub fn new(access: Access) -> Self {
-        Self::listing(access, Arc::new(|_, _, _| {}), ANSWER_COUNTS)
+        Self::with_resync(access, Arc::new(|_, _, _| {}), ANSWER_COUNTS)
     }
 
     /// The same, with every call told to `observer`, for objects that are looked at again after
     /// `resync`: the first of them that is has the topics listed anew, and the others take what it
     /// was told.
-    pub fn listing(access: Access, observer: CallObserver, resync: Duration) -> Self {
+    pub fn with_resync(access: Access, observer: CallObserver, resync: Duration) -> Self {
         // Less than the least that the resyncs of two objects are apart, and more than what lies
         // between theirs.
         let listing_counts = resync.mul_f64(0.8);
@@ -100,7 +100,7 @@ impl Brokers {
 
     /// Forgets what the brokers said of their cluster and of their partitions: it was just changed,
     /// or may have been.
-    pub async fn ask_anew(&self, addresses: impl Iterator<Item = &BrokerAddress>) {
+    pub async fn invalidate(&self, addresses: impl Iterator<Item = &BrokerAddress>) {
         for address in addresses {
             let known = self.known(address);
             *known.health.lock().await = None;
@@ -136,7 +136,7 @@ impl Brokers {
 
     /// How far consumer groups are behind, as the last listing of topics told, those first that are
     /// furthest. Nobody is asked.
-    pub fn shown_lags(&self, address: &BrokerAddress) -> Arc<[(String, u64)]> {
+    pub fn cached_lags(&self, address: &BrokerAddress) -> Arc<[(String, u64)]> {
         self.known(address).groups.shown()
     }
 

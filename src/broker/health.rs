@@ -239,7 +239,7 @@ mod tests {
         let count = asked.clone();
         // The first call that fails ends the question.
         let observer: CallObserver = Arc::new(move |_, _, _| *count.lock().unwrap() += 1);
-        let brokers = Brokers::listing(nobody_listens, observer, ANSWER_COUNTS);
+        let brokers = Brokers::with_resync(nobody_listens, observer, ANSWER_COUNTS);
         for (starts, expected) in [(true, 60), (false, 7)] {
             let inquiry = Inquiry {
                 freshness: Freshness::Recent,

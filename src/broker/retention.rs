@@ -20,7 +20,7 @@ const AT_ONCE: usize = 16;
 
 impl Brokers {
     /// What a partition holds from before a time.
-    pub async fn aged(
+    pub async fn expired_offset(
         &self,
         address: &BrokerAddress,
         container_id: &str,
@@ -57,7 +57,7 @@ impl Brokers {
 
     /// What a topic holds from before it was made, as partitions and the offsets before which it
     /// is. This start of the broker is asked until there is nothing.
-    pub async fn left_over(
+    pub async fn leftover_records(
         &self,
         address: &BrokerAddress,
         container_id: &str,
@@ -71,7 +71,7 @@ impl Brokers {
         }
         let ask = |partition| async move {
             let aged = self
-                .aged(address, container_id, (topic, partition), made_at)
+                .expired_offset(address, container_id, (topic, partition), made_at)
                 .await?;
             Ok::<_, Error>(aged.until(made_at).map(|until| (partition, until)))
         };
@@ -93,7 +93,7 @@ impl Brokers {
 
     /// When a topic was made whose creation was begun at `began` and succeeded, by the broker's
     /// clock or a little earlier. `None`: it is empty, or the broker does not tell the time.
-    pub async fn made_at(
+    pub async fn creation_time(
         &self,
         address: &BrokerAddress,
         container_id: &str,

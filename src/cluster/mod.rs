@@ -93,7 +93,7 @@ impl Reconciler for RivvenCluster {
         let Some(status) = &self.status else { return };
         // Only a standalone broker reports consumer groups.
         let first = view.members.first();
-        let lags = first.map(|(_, broker)| ctx.observer.brokers.shown_lags(broker));
+        let lags = first.map(|(_, broker)| ctx.observer.brokers.cached_lags(broker));
         let facts = ClusterFacts::of(&view.observation, &status.brokers, lags.unwrap_or_default());
         let [namespace, name, _] = identity(&self.metadata);
         ctx.metrics.cluster(namespace, name, facts);

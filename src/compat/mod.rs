@@ -2,6 +2,7 @@
 //! keep compiling. This module has no logic, and nothing in this repository uses it.
 
 mod methods;
+mod renamed;
 
 pub mod execute {
     pub use crate::k8s::write::apply::MANAGER;
@@ -38,7 +39,7 @@ pub mod observe {
     pub use crate::topic::observe::TopicView;
 
     pub mod acls {
-        pub use crate::cluster::observe::acls::{GATHERED_FOR, is_accepted};
+        pub use crate::cluster::observe::acls::{ACL_DEBOUNCE as GATHERED_FOR, is_accepted};
     }
 
     pub mod caches {
@@ -49,7 +50,9 @@ pub mod observe {
         }
 
         pub mod progress {
-            pub use crate::k8s::caches::progress::{Blind, Progress, Scope, place};
+            pub use crate::k8s::caches::progress::{
+                Progress, Scope, Unreadable as Blind, describe_scope as place,
+            };
         }
 
         pub mod shallow {
@@ -59,12 +62,13 @@ pub mod observe {
 
     pub mod compare {
         pub use crate::k8s::compare::{
-            DESIRED_HASH, hash, is_behind, is_current, was_changed_by_others, was_written,
+            DESIRED_HASH, hash, is_current, is_stale as is_behind, was_changed_by_others,
+            was_written,
         };
     }
 
     pub mod kubelets {
-        pub use crate::k8s::kubelets::{EVERY, Kubelets, PORT};
+        pub use crate::k8s::kubelets::{Kubelets, POLL_INTERVAL as EVERY, PORT};
     }
 
     pub mod memory {
@@ -76,8 +80,8 @@ pub mod observe {
     }
 
     pub mod ours {
-        pub use crate::k8s::compare::APART;
-        pub use crate::k8s::merge::{merged, remains, stamped};
+        pub use crate::k8s::compare::MANAGED_SEPARATELY as APART;
+        pub use crate::k8s::merge::{carry_over as remains, merged, with_hashes as stamped};
     }
 
     pub mod packed {
@@ -86,8 +90,8 @@ pub mod observe {
 
     pub mod pod {
         pub use crate::k8s::pod::{
-            APPLICATION, RESTARTED, REVISION, address, claim, facts, incarnation, stateful_set,
-            time,
+            APPLICATION, RESTARTED, REVISION, address, claim, container_id as incarnation, facts,
+            stateful_set, time,
         };
     }
 
@@ -103,7 +107,9 @@ pub mod render {
     };
 
     pub mod acls {
-        pub use crate::shared::acls::{Rules, TOO_MANY, entries, file, found, found_beside};
+        pub use crate::shared::acls::{
+            Rules, TOO_MANY, entries, entries_except as found_beside, entries_of as found, file,
+        };
     }
 
     pub mod backup {
@@ -111,8 +117,10 @@ pub mod render {
     }
 
     pub mod connect {
-        pub use crate::connect::render::{File, Input};
-        pub use crate::connect::render::{files, noted, objects, secret_hash, source_hash};
+
+        pub use crate::connect::render::{
+            File, Input, files, noted, objects, secret_hash, source_hash,
+        };
 
         pub mod text {
             pub use crate::connect::render::text::{Node, escaped, file};
@@ -120,17 +128,17 @@ pub mod render {
 
         pub mod translate {
             pub use crate::connect::render::translate::{
-                RELEASED_IMAGE, SecretData, Translated, check_source, lacking, sink, source,
-                variable,
+                RELEASED_IMAGE, SecretData, Translated, check_source, sink, source,
+                unsupported as lacking, variable,
             };
         }
     }
 
     pub mod publish {
-        pub use crate::restore::render::{job, what};
+        pub use crate::restore::render::{fingerprint as what, job};
     }
 
     pub mod restore {
-        pub use crate::cluster::render::restore::{job, purpose, volume};
+        pub use crate::cluster::render::restore::{fingerprint as purpose, job, volume};
     }
 }

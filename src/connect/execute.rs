@@ -28,8 +28,8 @@ pub(crate) async fn connect_step(
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::AddFinalizer | Step::Apply(_) => executor.may_write()?,
-        _ => executor.may_act().await?,
+        Step::AddFinalizer | Step::Apply(_) => executor.ensure_leader()?,
+        _ => executor.ensure_sole_leader().await?,
     }
     match step {
         Step::AddFinalizer => executor

@@ -27,7 +27,7 @@ use kube::{Client, Resource};
 use tracing::debug;
 
 use super::triggers::Triggers;
-use super::unreadable::tell_of_the_blind;
+use super::unreadable::report_unreadable_namespaces;
 use super::watches::{Scope, Watch, Watches};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::cluster::canary;
@@ -38,7 +38,7 @@ use crate::memory::{EXPIRY, Memory};
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
 use crate::reconcile::isolation::isolate;
-use crate::reconcile::slots::ALL;
+use crate::reconcile::slots::CONCURRENT_RECONCILES;
 use crate::reconcile::{Cached, Context, Reconciled, Reconciler, back_off, forget, reconcile};
 use crate::retention;
 
@@ -99,7 +99,7 @@ fn start(
     Box::pin(async move {
         let caches = &ctx.observer.caches;
         tokio::select! {
-            () = tell_of_the_blind(caches.progress.clone(), health, ctx.metrics.clone()) => {}
+            () = report_unreadable_namespaces(caches.progress.clone(), health, ctx.metrics.clone()) => {}
             () = sweep(&ctx.observer.memory, caches) => {}
             _ = join_all(owned) => {}
             _ = join_all(controllers) => {}
@@ -156,9 +156,12 @@ impl Starter {
             triggers: vec![changed(&self.triggers.clusters, store.clone())],
         };
         let controllers = [
-            self.controller("retention", ALL, periodic(), |cluster, ctx| {
-                retention::reconcile(cluster, ctx).boxed()
-            }),
+            self.controller(
+                "retention",
+                CONCURRENT_RECONCILES,
+                periodic(),
+                |cluster, ctx| retention::reconcile(cluster, ctx).boxed(),
+            ),
             // Without a limit, so that slow brokers delay the check of no other.
             self.controller("canaries", 0, periodic(), |cluster, ctx| {
                 canary::reconcile(cluster, ctx).boxed()
@@ -183,10 +186,10 @@ impl Starter {
             let names = &ctx.observer.caches.topic_names;
             if let Apply(packed) | InitApply(packed) = event {
                 if let Ok(topic) = &packed.unpack() {
-                    names.seen(topic);
+                    names.insert(topic);
                     triggers.on_topic(topic, false);
                 } else if let Some(topic) = &packed.outline() {
-                    names.seen(topic);
+                    names.insert(topic);
                 }
                 // There may be thousands of topics, and the operator writes each twice.
                 return ready(!ctx.is_own_write(packed.meta()));
@@ -196,7 +199,7 @@ impl Starter {
             {
                 triggers.on_topic(&topic, true);
                 // Another object that names the same topic may manage it now.
-                for other in names.gone(&topic) {
+                for other in names.remove(&topic) {
                     let _ = duplicate.unbounded_send(other);
                 }
             }
@@ -207,7 +210,7 @@ impl Starter {
 
     fn reconciler<C: Cached>(&self, watch: Watch<C>) -> Task {
         let name = format!("{} controller", C::Kind::KIND);
-        self.controller(&name, ALL, watch, |object, ctx| {
+        self.controller(&name, CONCURRENT_RECONCILES, watch, |object, ctx| {
             reconcile(object, ctx).boxed()
         })
     }

@@ -14,11 +14,11 @@ use serde_json::json;
 use tokio::sync::broadcast;
 
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::cluster::observe::acls::{GATHERED_FOR, is_accepted};
+use crate::cluster::observe::acls::{ACL_DEBOUNCE, is_accepted};
 use crate::k8s::caches::Caches;
 use crate::k8s::changes::{BACKLOG, Changes, Name, Trigger, name_of};
 use crate::k8s::compare;
-use crate::k8s::pod::incarnation;
+use crate::k8s::pod::container_id;
 use crate::names;
 use crate::shared::canary;
 use crate::shared::cluster_ref::serves;
@@ -61,7 +61,7 @@ impl Triggers {
 
     pub(super) fn on_pod(&self, pod: &Pod) {
         if let Some(cluster) = owner(&pod.metadata, names::CLUSTER) {
-            let container = incarnation(pod).unwrap_or_default();
+            let container = container_id(pod).unwrap_or_default();
             self.clusters
                 .send_if_changed(cluster, &pod.name_any(), container);
         }
@@ -116,9 +116,9 @@ impl Triggers {
                     received => changed.extend(received.ok()),
                 }
             }
-            tokio::time::sleep(GATHERED_FOR).await;
+            tokio::time::sleep(ACL_DEBOUNCE).await;
             changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
-            tokio::time::sleep(GATHERED_FOR).await;
+            tokio::time::sleep(ACL_DEBOUNCE).await;
             Some((futures::stream::iter(changed), changes))
         };
         let batches = futures::stream::unfold(self.acls_changed.subscribe(), batch);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
-use crate::k8s::caches::progress::{Blind, Progress, place};
+use crate::k8s::caches::progress::{Progress, Unreadable, describe_scope};
 use crate::process::health::Health;
 use crate::process::metrics::Metrics;
 
@@ -14,31 +14,36 @@ const LOOK: Duration = Duration::from_secs(5);
 /// How long other watches may take to be refused as well.
 const MOMENT: Duration = Duration::from_secs(1);
 
-pub(super) async fn tell_of_the_blind(progress: Progress, health: Health, metrics: Metrics) {
-    let (mut known, mut changes) = (Vec::<Blind>::new(), progress.changes());
+pub(super) async fn report_unreadable_namespaces(
+    progress: Progress,
+    health: Health,
+    metrics: Metrics,
+) {
+    let (mut known, mut changes) = (Vec::<Unreadable>::new(), progress.changes());
     loop {
         changes.mark_unchanged();
-        if progress.blind() != known {
+        if progress.unreadable() != known {
             // Whoever loses a right in a namespace loses the others in the same moment.
             sleep(MOMENT).await;
-            let blind = progress.blind();
-            let is_among =
-                |all: &[Blind], one: &Blind| all.iter().any(|other| other.scope == one.scope);
+            let blind = progress.unreadable();
+            let is_among = |all: &[Unreadable], one: &Unreadable| {
+                all.iter().any(|other| other.scope == one.scope)
+            };
             for lost in blind.iter().filter(|one| !is_among(&known, one)) {
                 error!("{lost}");
             }
             for back in known.iter().filter(|one| !is_among(&blind, one)) {
-                info!("{} can be read again", place(&back.scope));
+                info!("{} can be read again", describe_scope(&back.scope));
             }
-            let unread = |one: &Blind| {
+            let unread = |one: &Unreadable| {
                 let namespace = one.scope.clone().unwrap_or_default();
                 one.kinds
                     .clone()
                     .into_iter()
                     .map(move |kind| (namespace.clone(), kind))
             };
-            metrics.blind(blind.iter().flat_map(unread));
-            health.set_blind(blind.iter().map(Blind::to_string).collect());
+            metrics.unreadable(blind.iter().flat_map(unread));
+            health.set_unreadable(blind.iter().map(Unreadable::to_string).collect());
             known = blind;
             progress.wake();
         }

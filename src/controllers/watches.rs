@@ -125,7 +125,7 @@ impl Watches {
         let (reader, writer) = store();
         cache.add(self.namespace.clone(), reader.clone());
         let events = events.default_backoff().reflect(writer);
-        let progress = self.progress.one_more(&self.namespace);
+        let progress = self.progress.register(&self.namespace);
         (reader, events.inspect(progress).boxed())
     }
 

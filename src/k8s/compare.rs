@@ -19,10 +19,10 @@ pub const DESIRED_HASH: &str = "rivven.io/desired-hash";
 /// a StatefulSet that is being replaced.
 const BESIDE: [(&str, &str); 2] = [("/data", ACLS_KEY), ("/metadata/annotations", REPLACED)];
 
-/// The object without what is [`APART`] or [`BESIDE`].
+/// The object without what is [`MANAGED_SEPARATELY`] or [`BESIDE`].
 fn comparable(desired: &Value) -> Cow<'_, Value> {
     let apart = match desired["kind"].as_str() {
-        Some("StatefulSet") => APART.map(|field| ("/spec", field)),
+        Some("StatefulSet") => MANAGED_SEPARATELY.map(|field| ("/spec", field)),
         Some("ConfigMap") => BESIDE,
         _ => return Cow::Borrowed(desired),
     };
@@ -43,7 +43,7 @@ fn at<'a>(object: &'a Value, (part, field): (&str, &str)) -> Option<&'a Value> {
 }
 
 /// Whether a ConfigMap lacks the newest of what is [`BESIDE`] the spec.
-pub fn is_behind(desired: &Value, live: &Value) -> bool {
+pub fn is_stale(desired: &Value, live: &Value) -> bool {
     let differs = |place: &(&str, &str)| at(desired, *place) != at(live, *place);
     desired["kind"] == "ConfigMap" && BESIDE.iter().any(differs)
 }
@@ -82,11 +82,11 @@ pub fn was_written(desired: &Value, live: &Value) -> bool {
 
 /// Whether an object that is not as wanted was so until somebody else changed it.
 pub fn was_changed_by_others(desired: &Value, live: &Value) -> bool {
-    was_wanted(desired, live) && !is_behind(desired, live)
+    was_wanted(desired, live) && !is_stale(desired, live)
 }
 
 /// Whether everything that `desired` says stands in `live`.
-pub(crate) fn holds(desired: &Value, live: &Value) -> bool {
+pub(crate) fn contains(desired: &Value, live: &Value) -> bool {
     is_subset(desired, live, false)
 }
 
@@ -120,7 +120,7 @@ fn is_subset(desired: &Value, live: &Value, quantities: bool) -> bool {
 fn has_owners(desired: &Value, live: &Value) -> bool {
     let stands = |owner: &Value| {
         live.as_array()
-            .is_some_and(|live| live.iter().any(|found| holds(owner, found)))
+            .is_some_and(|live| live.iter().any(|found| contains(owner, found)))
     };
     desired
         .as_array()
@@ -149,7 +149,7 @@ fn same_quantity(desired: &str, live: &str) -> bool {
 
 /// The fields of a StatefulSet's spec that an ordinary write leaves as they are: brokers come and
 /// go by steps of their own, and claim templates cannot be changed at all.
-pub const APART: [&str; 2] = ["replicas", "volumeClaimTemplates"];
+pub const MANAGED_SEPARATELY: [&str; 2] = ["replicas", "volumeClaimTemplates"];
 
 #[cfg(test)]
 mod tests {

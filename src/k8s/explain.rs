@@ -253,7 +253,7 @@ fn why_no_container(events: &[Event]) -> Option<String> {
     Some(format!(
         "{}: {}",
         event.reason.as_ref()?,
-        redact::without(event.note.as_ref()?, &[])
+        redact::sanitize(event.note.as_ref()?, &[])
     ))
 }
 
@@ -269,7 +269,7 @@ fn why_no_volume(events: &[Event]) -> Option<String> {
         is(event, &["ProvisioningFailed", "FailedBinding"])
     });
     let told = failed.or_else(|| newest(events, |event| is(event, &["ExternalProvisioning"])))?;
-    Some(redact::without(told.note.as_deref()?, &[]))
+    Some(redact::sanitize(told.note.as_deref()?, &[]))
 }
 
 /// Of two of one second, the later in the list counts.
@@ -303,7 +303,7 @@ fn refusal(event: &Event) -> Option<String> {
     let words = ["failed error: ", "Error creating: "]
         .iter()
         .find_map(|before| Some(note.split_once(before)?.1));
-    Some(redact::without(words.unwrap_or(note), &[]))
+    Some(redact::sanitize(words.unwrap_or(note), &[]))
 }
 
 #[cfg(test)]

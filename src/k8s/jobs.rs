@@ -98,7 +98,11 @@ pub(crate) fn is_complete(job: &Value) -> bool {
 
 /// How a live Job stands to the desired one, if there are any. It cannot be changed, and another image
 /// is no reason to begin anew: only what it is for is.
-pub(crate) fn of_job(desired: Option<&Value>, live: Option<&Value>, uid: &str) -> Option<Presence> {
+pub(crate) fn compare_job(
+    desired: Option<&Value>,
+    live: Option<&Value>,
+    uid: &str,
+) -> Option<Presence> {
     let Some(live) = live else {
         return desired.map(|_| Presence::Missing);
     };

@@ -41,7 +41,7 @@ use crate::errors::cause;
 /// Where a kubelet serves.
 pub const PORT: u16 = 10_250;
 /// How often a kubelet is asked: it counts anew once a minute itself.
-pub const EVERY: Duration = Duration::from_mins(1);
+pub const POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// How long an answer may take.
 const LIMIT: Duration = Duration::from_secs(10);
 /// How long the very first answer of a kubelet is waited for: a new operator is not to forget for a
@@ -133,7 +133,7 @@ impl Kubelets {
 
     /// How full the volume of this claim is, which this pod uses.
     pub(crate) async fn usage(&self, claim: &str, user: Option<&Pod>, now: DateTime<Utc>) -> Usage {
-        let running = user.filter(|user| pod::incarnation(user).is_some());
+        let running = user.filter(|user| pod::container_id(user).is_some());
         let node = running.and_then(|pod| {
             pod.status
                 .as_ref()?
@@ -188,8 +188,9 @@ impl Kubelets {
             let entry = known.nodes.get(&node);
             let outcome =
                 entry.map_or_else(|| watch::Sender::new(None), |entry| entry.outcome.clone());
-            if entry.is_none_or(|entry| entry.asked + EVERY <= now && entry.question.is_finished())
-            {
+            if entry.is_none_or(|entry| {
+                entry.asked + POLL_INTERVAL <= now && entry.question.is_finished()
+            }) {
                 let question = tokio::spawn(self.clone().ask(node, outcome.clone()));
                 known.nodes.insert(
                     node,
@@ -466,7 +467,7 @@ mod tests {
         for _ in 0..20 {
             let outcomes = join_all(nodes.iter().map(|node| kubelets.outcome(*node))).await;
             assert!(outcomes.iter().all(Result::is_err), "{outcomes:?}");
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let pending = Arc::strong_count(&kubelets.0) - 1;
         assert!(

@@ -7,17 +7,17 @@
 //! |---|---|
 //! | labels and annotations, of the object and of its pod template | those that are desired, or were when it was last written |
 //! | owners and finalizers | the controller |
-//! | fields of `spec` | those that are desired, and [`AT_TIMES`]; but never [`APART`] |
+//! | fields of `spec` | those that are desired, and [`AT_TIMES`]; but never [`MANAGED_SEPARATELY`] |
 //! | the pod template | all of it when it is to change. Until then, what others changed beside it stays: each write of it restarts pods |
 //! | the rest, such as `data` | all of it |
 //!
-//! It holds as well where an object is replaced by a new one: [`remains`] goes with it.
+//! It holds as well where an object is replaced by a new one: [`carry_over`] goes with it.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::compare::{APART, DESIRED_HASH, hash, holds};
+use super::compare::{DESIRED_HASH, MANAGED_SEPARATELY, contains, hash};
 use crate::names;
 
 /// Fields that are ours although they are not always desired, by kind: the spec stops to ask for
@@ -41,7 +41,7 @@ const PREFIXES: [&str; 2] = [names::PREFIX, "app.kubernetes.io/"];
 const KUBECTL: &str = "kubectl.kubernetes.io/";
 
 /// The desired object with notes of what is ours in it.
-pub fn stamped(desired: &Value) -> Value {
+pub fn with_hashes(desired: &Value) -> Value {
     let mut object = desired.clone();
     let annotations = &mut object["metadata"]["annotations"];
     annotations[DESIRED_HASH] = json!(hash(desired));
@@ -69,7 +69,7 @@ fn entries(template: &Value) -> String {
 
 /// The live object, with what is ours as it is desired.
 pub fn merged(desired: &Value, live: &Value) -> Value {
-    let mut object = stamped(desired);
+    let mut object = with_hashes(desired);
     let metadata = &live["metadata"];
     let before = &metadata["annotations"];
     for (field, note) in [
@@ -107,7 +107,7 @@ const DELETION: [&str; 2] = ["foregroundDeletion", "orphan"];
 
 /// What is left of an object that is to be replaced: all that [`merged`] needs to make the new one,
 /// as if the old one were changed.
-pub fn remains(live: &Value) -> Value {
+pub fn carry_over(live: &Value) -> Value {
     let metadata = &live["metadata"];
     let mut annotations = metadata["annotations"].clone();
     if let Some(annotations) = annotations.as_object_mut() {
@@ -121,7 +121,7 @@ pub fn remains(live: &Value) -> Value {
     }
     let mut spec = live["spec"].clone();
     if let Some(spec) = spec.as_object_mut() {
-        spec.retain(|field, _| !APART.contains(&field.as_str()));
+        spec.retain(|field, _| !MANAGED_SEPARATELY.contains(&field.as_str()));
     }
     let finalizers = metadata["finalizers"].as_array().into_iter().flatten();
     let finalizers: Vec<&str> = finalizers
@@ -187,7 +187,7 @@ fn share_spec(object: &mut Value, live: &Value) {
             .get("type")
             .is_some_and(|wanted| live.get("type") != Some(wanted));
     for (field, value) in live {
-        let is_apart = kind == "StatefulSet" && APART.contains(&field.as_str());
+        let is_apart = kind == "StatefulSet" && MANAGED_SEPARATELY.contains(&field.as_str());
         let is_ours = spec.contains_key(field)
             || AT_TIMES.contains(&(kind.as_str(), field.as_str()))
             || (had_ranges && field == "loadBalancerSourceRanges");
@@ -198,7 +198,7 @@ fn share_spec(object: &mut Value, live: &Value) {
 }
 
 fn template(ours: &Value, live: &Value, before: &Value) -> Value {
-    if before[names::TEMPLATE] == hash(ours) && holds(ours, live) {
+    if before[names::TEMPLATE] == hash(ours) && contains(ours, live) {
         return live.clone();
     }
     let noted = before[names::TEMPLATE]
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn a_pod_template_is_written_only_if_it_is_to_change() {
         let desired = workload(&json!({ "of-the-spec": "1" }), "a");
-        let mut live = stamped(&desired);
+        let mut live = with_hashes(&desired);
         live["spec"]["replicas"] = json!(5);
         live["spec"]["minReadySeconds"] = json!(1);
         live["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] =

@@ -44,7 +44,7 @@ pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Pres
     };
     match ownership(live, uid) {
         Presence::Current if compare::is_current(desired, live) => {
-            if compare::is_behind(desired, live) {
+            if compare::is_stale(desired, live) {
                 Presence::Stale
             } else {
                 Presence::Current

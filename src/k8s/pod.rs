@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use rivven_fsm::cluster as fsm;
 
-use super::redact::last_words;
+use super::redact::last_error;
 use crate::api::quantity::bytes;
 use crate::broker::BrokerAddress;
 use crate::names;
@@ -98,7 +98,7 @@ pub fn facts(pod: &Pod) -> fsm::Pod {
 
 /// The container's id, which tells one start of the broker from another. `None` while the container
 /// does not run.
-pub fn incarnation(pod: &Pod) -> Option<&str> {
+pub fn container_id(pod: &Pod) -> Option<&str> {
     let container = container_status(pod)?;
     container.state.as_ref()?.running.as_ref()?;
     container.container_id.as_deref()
@@ -150,7 +150,7 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     Some(fsm::LastExit {
         code: exit.exit_code,
         reason: exit.reason.unwrap_or_default(),
-        log: last_words(exit.message.as_deref().unwrap_or_default()),
+        log: last_error(exit.message.as_deref().unwrap_or_default()),
         command: format!(
             "kubectl logs -n {} {} -p",
             pod.namespace().unwrap_or_default(),

@@ -15,7 +15,7 @@ const CHATTER: [&str; 4] = ["TRACE", "DEBUG", "INFO", "WARN"];
 
 /// What a log says of the end of its program: the last failure, with the lines that belong to it. A
 /// program that was killed says nothing of it, and what it was busy with explains nothing.
-pub fn last_words(log: &str) -> String {
+pub(crate) fn last_error(log: &str) -> String {
     let lines: Vec<String> = log
         .lines()
         .map(plain)
@@ -70,7 +70,7 @@ fn plain(line: &str) -> String {
 
 /// The words without these values and without what looks like a secret, and no longer than a status
 /// takes.
-pub fn without(words: &str, values: &[String]) -> String {
+pub(crate) fn sanitize(words: &str, values: &[String]) -> String {
     redact(words, values).chars().take(CHARACTERS).collect()
 }
 
@@ -132,11 +132,11 @@ mod tests {
         assert_eq!(redact("nothing here", &[]), "nothing here");
         let values = ["https://hooks/T0/s3cret".to_owned(), "s3cret".to_owned()];
         assert_eq!(
-            without("url (https://hooks/T0/s3cret): s3cret", &values),
+            sanitize("url (https://hooks/T0/s3cret): s3cret", &values),
             "url ([redacted]): [redacted]"
         );
         assert_eq!(
-            without("GET /?key=s3cret%21 refused", &["s3cret!".to_owned()]),
+            sanitize("GET /?key=s3cret%21 refused", &["s3cret!".to_owned()]),
             "GET /?key=[redacted] refused",
             "as a URL has it"
         );
@@ -145,44 +145,44 @@ mod tests {
     #[test]
     fn a_log_is_quoted_by_the_last_line_that_matters() {
         let killed = "2026-12-18T19:00:01.5Z DEBUG rivvend: heartbeat\n2026-12-18T19:00:02.5Z  INFO rivvend: flushed 3 segments";
-        assert_eq!(last_words(killed), "", "who is killed says nothing of it");
+        assert_eq!(last_error(killed), "", "who is killed says nothing of it");
         let coloured =
             "\u{1b}[2m2026-12-18T19:00:01.5Z\u{1b}[0m \u{1b}[31mERROR\u{1b}[0m rivvend: disk full";
         assert_eq!(
-            last_words(&format!("{coloured}\n{killed}")),
+            last_error(&format!("{coloured}\n{killed}")),
             "ERROR rivvend: disk full"
         );
         let chain = "Error: cannot start\n\nCaused by:\n    address in use";
         assert_eq!(
-            last_words(&format!("{killed}\n{chain}")),
+            last_error(&format!("{killed}\n{chain}")),
             "Error: cannot start | Caused by: | address in use"
         );
         let panic = "thread 'main' panicked at src/main.rs:5:9:\nno such option\nnote: run with `RUST_BACKTRACE=1`";
         assert_eq!(
-            last_words(panic),
+            last_error(panic),
             "thread 'main' panicked at src/main.rs:5:9: | no such option"
         );
         assert_eq!(
-            last_words("starting\nunknown argument --frobnicate"),
+            last_error("starting\nunknown argument --frobnicate"),
             "unknown argument --frobnicate"
         );
-        assert_eq!(last_words(""), "");
+        assert_eq!(last_error(""), "");
     }
 
     #[test]
     fn what_is_cut_off_is_no_half_of_a_word() {
         assert_eq!(
-            last_words(&"x".repeat(5000)),
+            last_error(&"x".repeat(5000)),
             " …",
             "one word that is too long"
         );
-        let cut = last_words(&format!(
+        let cut = last_error(&format!(
             "{} url=https://hooks/s3cret",
             "x".repeat(OF_A_LOG - 12)
         ));
         assert_eq!(cut, format!("{} …", "x".repeat(OF_A_LOG - 12)));
         assert_eq!(
-            last_words("login failed: password=hunter2"),
+            last_error("login failed: password=hunter2"),
             "login failed: password=[redacted]"
         );
     }

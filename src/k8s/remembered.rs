@@ -24,7 +24,7 @@ pub fn of(annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 }
 
 /// Gives an object, as it was read, the annotations back that somebody replaced.
-pub(crate) fn recall(object: &mut Value) {
+pub(crate) fn restore(object: &mut Value) {
     let finalizers = object
         .pointer("/metadata/finalizers")
         .and_then(Value::as_array);
@@ -61,7 +61,7 @@ mod tests {
                 "metadata": { "name": "x", "finalizers": finalizers, "annotations": annotations },
                 "status": { "remembered": remembered },
             });
-            recall(&mut object);
+            restore(&mut object);
             object["metadata"]["annotations"].take()
         };
         assert_eq!(

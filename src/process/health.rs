@@ -85,12 +85,12 @@ impl Health {
 
     /// Says what cannot be read, a line each. While there is anything that can, the operator is
     /// ready all the same.
-    pub fn set_blind(&self, lines: Vec<String>) {
+    pub fn set_unreadable(&self, lines: Vec<String>) {
         *self.0.blind.lock() = lines;
     }
 
-    /// What [`set_blind`](Self::set_blind) said last.
-    pub fn blind(&self) -> Vec<String> {
+    /// What [`set_unreadable`](Self::set_unreadable) said last.
+    pub fn unreadable(&self) -> Vec<String> {
         self.0.blind.lock().clone()
     }
 }

@@ -285,7 +285,7 @@ impl Metrics {
     }
 
     /// What cannot be read, by namespace and kind; all else can.
-    pub fn blind(&self, unread: impl Iterator<Item = (String, String)>) {
+    pub fn unreadable(&self, unread: impl Iterator<Item = (String, String)>) {
         self.series.blind.clear();
         for (namespace, kind) in unread {
             self.series

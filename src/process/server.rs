@@ -72,7 +72,7 @@ fn readiness(health: &Health) -> Answer {
             "waiting for the custom resource definitions and the caches",
         )
     };
-    let lines = std::iter::once(first.to_owned()).chain(health.blind());
+    let lines = std::iter::once(first.to_owned()).chain(health.unreadable());
     text(status, lines.map(|line| line + "\n").collect::<String>())
 }
 

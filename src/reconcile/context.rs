@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::controller::Action;
 
-use super::slots::Turns;
+use super::slots::Slots;
 use crate::k8s::changes::Changes;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
@@ -39,7 +39,7 @@ pub struct Context {
     pub(crate) canaries: Changes,
     pub(super) injects_panics: bool,
 
-    pub(super) turns: Turns,
+    pub(super) slots: Slots,
 
     clock: Clock,
 }
@@ -47,7 +47,7 @@ pub struct Context {
 /// Tells the time.
 type Clock = Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>;
 
-pub type Reconciled = Result<Action, ReconcileError>;
+pub(crate) type Reconciled = Result<Action, ReconcileError>;
 
 /// A reconcile that failed: a fault, retried with back-off.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,7 @@ impl Context {
             metrics,
             resync,
 
-            turns: Turns::default(),
+            slots: Slots::default(),
             canaries: Changes::new(),
             injects_panics: false,
             clock: Arc::new(Utc::now),

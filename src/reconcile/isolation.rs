@@ -61,7 +61,7 @@ async fn report_panic<K: Reconciler>(
     if report::untyped::<K>(ctx, &before.metadata, &before, &decision).await? {
         report::count_transition(&ctx.metrics, K::KIND, before.phase, &decision);
         ctx.executor
-            .tell_warning(object, "Reconcile", decision.reason, decision.message)
+            .warning_event(object, "Reconcile", decision.reason, decision.message)
             .await;
     }
     Ok(())

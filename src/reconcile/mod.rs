@@ -23,7 +23,8 @@ use crate::k8s::read::Reading;
 use crate::k8s::write::error::StepError;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
-pub use context::{Context, ReconcileError, Reconciled};
+pub(crate) use context::Reconciled;
+pub use context::{Context, ReconcileError};
 pub(crate) use reconciler::{Cached, Pass, Reconciler, forget};
 
 /// A rejected step is remembered and changes the next decision, so that follows soon.
@@ -39,8 +40,8 @@ pub(crate) async fn reconcile<K: Reconciler>(
         return Ok(Action::requeue(wait));
     }
     let [namespace, ..] = identity(meta);
-    let Some(_slot) = ctx.turns.take(K::KIND, namespace) else {
-        return Ok(Action::requeue(ctx.turns.later()));
+    let Some(_slot) = ctx.slots.take(K::KIND, namespace) else {
+        return Ok(Action::requeue(ctx.slots.retry_delay()));
     };
     let object = match cached.parse() {
         Ok(object) => object,

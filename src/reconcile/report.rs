@@ -41,7 +41,7 @@ pub(super) async fn decision<K: Reconciler>(
     let Some(written) = written else {
         return Ok(());
     };
-    ctx.turns.wrote_within(K::KIND, began.elapsed());
+    ctx.slots.record_write_latency(K::KIND, began.elapsed());
     ctx.record_write(&written);
     *object.meta_mut() = written;
 
@@ -52,7 +52,7 @@ pub(super) async fn decision<K: Reconciler>(
     };
     for warning in Warning::ALL {
         if let Some(warning) = new(warning.condition) {
-            warning_event(executor, object, warning).await;
+            warn_about(executor, object, warning).await;
         }
     }
     let name = log_name(K::KIND, object.meta());
@@ -63,7 +63,7 @@ pub(super) async fn decision<K: Reconciler>(
             reason = %decision.reason,
         );
         executor
-            .tell_transition(object, K::event_group(observed), from, decision)
+            .transition_event(object, K::event_group(observed), from, decision)
             .await;
     } else if let Some(refusal) = new(ConditionType::SpecAccepted)
         && refusal.status == ConditionStatus::False
@@ -72,15 +72,15 @@ pub(super) async fn decision<K: Reconciler>(
     {
         // A running object stays Ready when a change is refused, so no transition reports it.
         info!(object = %name, outcome = %refusal.message, reason = %refusal.reason);
-        warning_event(executor, object, refusal).await;
+        warn_about(executor, object, refusal).await;
     }
     Ok(())
 }
 
-async fn warning_event(executor: &Executor, object: &impl Reconciler, about: &Condition) {
+async fn warn_about(executor: &Executor, object: &impl Reconciler, about: &Condition) {
     let (action, note) = (about.kind.as_str(), about.message.clone());
     executor
-        .tell_warning(object, action, about.reason, note)
+        .warning_event(object, action, about.reason, note)
         .await;
 }
 
@@ -136,7 +136,7 @@ pub(super) async fn step<K: Reconciler>(
     ctx.metrics.step(K::KIND, label, outcome);
     if let Some(event) = event {
         let group = K::event_group(observed);
-        ctx.executor.tell_step(object, group, label, event).await;
+        ctx.executor.step_event(object, group, label, event).await;
     }
 }
 

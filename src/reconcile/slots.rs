@@ -10,7 +10,7 @@ use rivven_fsm::Kind;
 use tokio::time::Instant;
 
 /// How many objects of a kind are reconciled at once.
-pub(crate) const ALL: u16 = 20;
+pub(crate) const CONCURRENT_RECONCILES: u16 = 20;
 /// How many of them may be of one namespace, so that the others always find a place.
 const OF_ONE: usize = 16;
 /// The same for a namespace that is slow.
@@ -35,7 +35,7 @@ const APART: Duration = Duration::from_millis(3);
 
 /// The reconciles that run, by kind and namespace.
 #[derive(Clone, Default)]
-pub(crate) struct Turns(Arc<Mutex<All>>);
+pub(crate) struct Slots(Arc<Mutex<All>>);
 
 #[derive(Default)]
 struct All {
@@ -56,15 +56,15 @@ struct Running {
 }
 
 /// The place of one reconcile, until it is dropped.
-pub struct Turn {
-    turns: Turns,
+pub(super) struct Slot {
+    slots: Slots,
     of: (Kind, String),
     since: Instant,
 }
 
-impl Turns {
+impl Slots {
     /// A place for a reconcile, unless its namespace has its share.
-    pub(crate) fn take(&self, kind: Kind, namespace: &str) -> Option<Turn> {
+    pub(super) fn take(&self, kind: Kind, namespace: &str) -> Option<Slot> {
         let (of, now) = ((kind, namespace.to_owned()), Instant::now());
         let mut all = self.0.lock();
         let slow = SLOW.max(all.writes.get(&kind).copied().unwrap_or_default() * REQUESTS);
@@ -80,15 +80,15 @@ impl Turns {
             return None;
         }
         running.since.push(now);
-        Some(Turn {
-            turns: self.clone(),
+        Some(Slot {
+            slots: self.clone(),
             of,
             since: now,
         })
     }
 
     /// When an object whose turn it is not tries again: soon, unless many do.
-    pub(crate) fn later(&self) -> Duration {
+    pub(super) fn retry_delay(&self) -> Duration {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let next = all.later.map_or(now, |last| last.max(now)) + APART;
         let next = if next > now + LATER {
@@ -101,7 +101,7 @@ impl Turns {
     }
 
     /// Notes how long the API server took to write a status.
-    pub(crate) fn wrote_within(&self, kind: Kind, took: Duration) {
+    pub(super) fn record_write_latency(&self, kind: Kind, took: Duration) {
         let mut all = self.0.lock();
         average(all.writes.entry(kind).or_default(), took);
     }
@@ -123,9 +123,9 @@ impl Running {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut all = self.turns.0.lock();
+        let mut all = self.slots.0.lock();
         let Some(running) = all.running.get_mut(&self.of) else {
             return;
         };
@@ -145,71 +145,74 @@ mod tests {
 
     use super::*;
 
-    fn take_all(turns: &Turns, namespace: &str) -> Vec<Turn> {
-        std::iter::from_fn(|| turns.take(Kind::Topic, namespace)).collect()
+    fn take_all(slots: &Slots, namespace: &str) -> Vec<Slot> {
+        std::iter::from_fn(|| slots.take(Kind::Topic, namespace)).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_namespace_has_its_share_and_no_more() {
-        let turns = Turns::default();
-        let first = take_all(&turns, "slow");
+        let slots = Slots::default();
+        let first = take_all(&slots, "slow");
         assert_eq!(first.len(), OF_ONE);
-        assert!(first.len() < usize::from(ALL), "there is room for others");
-        assert_eq!(take_all(&turns, "quick").len(), OF_ONE);
+        assert!(
+            first.len() < usize::from(CONCURRENT_RECONCILES),
+            "there is room for others"
+        );
+        assert_eq!(take_all(&slots, "quick").len(), OF_ONE);
         assert_eq!(
-            take_all(&turns, "quick").len(),
+            take_all(&slots, "quick").len(),
             OF_ONE,
             "they are given back"
         );
         advance(SLOW * 4).await;
         drop(first);
-        let next = take_all(&turns, "slow");
+        let next = take_all(&slots, "slow");
         assert_eq!(next.len(), OF_SLOW);
-        assert!(turns.take(Kind::Cluster, "slow").is_some());
+        assert!(slots.take(Kind::Cluster, "slow").is_some());
         drop(next);
-        let one = turns.take(Kind::Topic, "quick");
+        let one = slots.take(Kind::Topic, "quick");
         advance(SLOW * 3).await;
         drop(one);
-        assert_eq!(take_all(&turns, "quick").len(), OF_ONE, "it was but one");
+        assert_eq!(take_all(&slots, "quick").len(), OF_ONE, "it was but one");
         advance(REMEMBERED).await;
-        assert_eq!(take_all(&turns, "slow").len(), OF_ONE, "it is forgotten");
+        assert_eq!(take_all(&slots, "slow").len(), OF_ONE, "it is forgotten");
     }
 
     #[tokio::test(start_paused = true)]
     async fn nobody_is_slow_because_the_api_server_is() {
-        let turns = Turns::default();
+        let slots = Slots::default();
         for _ in 0..100 {
-            turns.wrote_within(Kind::Topic, SLOW / 4);
+            slots.record_write_latency(Kind::Topic, SLOW / 4);
         }
-        let first = take_all(&turns, "quiet");
+        let first = take_all(&slots, "quiet");
         advance(SLOW * 3).await;
         drop(first);
-        assert_eq!(take_all(&turns, "quiet").len(), OF_ONE);
-        let slower = take_all(&turns, "slow");
+        assert_eq!(take_all(&slots, "quiet").len(), OF_ONE);
+        let slower = take_all(&slots, "slow");
         advance(SLOW * 5).await;
         drop(slower);
-        assert_eq!(take_all(&turns, "slow").len(), OF_SLOW);
+        assert_eq!(take_all(&slots, "slow").len(), OF_SLOW);
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_that_waits_alone_does_not_wait_long() {
-        let turns = Turns::default();
-        assert_eq!([(); 3].map(|()| turns.later()), [SOON; 3]);
-        let many: Vec<_> = (0..5000).map(|_| turns.later()).collect();
+        let slots = Slots::default();
+        assert_eq!([(); 3].map(|()| slots.retry_delay()), [SOON; 3]);
+        let many: Vec<_> = (0..5000).map(|_| slots.retry_delay()).collect();
         assert!(many.iter().all(|wait| *wait <= LATER));
         assert!(many.iter().filter(|wait| **wait > LATER / 2).count() > 2000);
         advance(LATER).await;
-        assert_eq!(turns.later(), SOON);
+        assert_eq!(slots.retry_delay(), SOON);
     }
 
     /// How long so many objects of one namespace take, if each takes `each`.
     async fn reconciled(objects: usize, each: Duration) -> Duration {
-        let (turns, began) = (Turns::default(), Instant::now());
+        let (slots, began) = (Slots::default(), Instant::now());
         let reconcile = async || {
             loop {
-                match turns.take(Kind::Topic, "n") {
+                match slots.take(Kind::Topic, "n") {
                     Some(_turn) => return sleep(each).await,
-                    None => sleep(turns.later()).await,
+                    None => sleep(slots.retry_delay()).await,
                 }
             }
         };

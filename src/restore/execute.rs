@@ -20,8 +20,8 @@ pub(crate) async fn restore_step(
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::Note(_) | Step::Apply => executor.may_write()?,
-        Step::Delete { .. } => executor.may_act().await?,
+        Step::Note(_) | Step::Apply => executor.ensure_leader()?,
+        Step::Delete { .. } => executor.ensure_sole_leader().await?,
     }
     match step {
         Step::Note(outcome) => {

@@ -16,7 +16,7 @@ use super::render;
 use crate::api::RivvenRestore;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs, read_progress};
+use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::pod;
 use crate::names;
@@ -62,7 +62,7 @@ pub(crate) async fn observe_restore(
             .map(Into::into),
         deletion: restore.metadata.deletion_timestamp.is_some(),
         requested: fsm::RequestedSpec {
-            what: render::what(spec),
+            what: render::fingerprint(spec),
             problems: spec.problems(name),
             unsupported: archive_unsupported(
                 &observer.caches,
@@ -71,7 +71,7 @@ pub(crate) async fn observe_restore(
                 &spec.cluster_ref.name,
             ),
         },
-        cluster: canary::referred_despite(
+        cluster: canary::resolve_cluster_despite(
             &observer.caches,
             namespace,
             &spec.cluster_ref,
@@ -103,7 +103,7 @@ pub(crate) async fn observe_restore(
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))
         .await?;
-    observation.job = of_job(Some(&desired), live.as_ref(), uid);
+    observation.job = compare_job(Some(&desired), live.as_ref(), uid);
     let mut running = None;
     if let (Some(Presence::Current), Some(live)) = (&observation.job, &live) {
         running = add_attempts(

@@ -9,7 +9,7 @@ use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
 /// Hash of what is restored, and whether that is only tried. How its pods run does not matter.
-pub fn what(spec: &RivvenRestoreSpec) -> String {
+pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
     let what = json!([
         spec.cluster_ref.name,
         spec.source,
@@ -37,7 +37,7 @@ pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &
         json!(metadata::hash(&[json!(spec).to_string().as_bytes()]));
     let target = names::client_service(&spec.cluster_ref.name);
     let mut options = vec![
-        ("--source", Some(archive_job::place(&spec.source))),
+        ("--source", Some(archive_job::location(&spec.source))),
         ("--point", spec.point.clone()),
         ("--target", Some(format!("{target}:{}", names::CLIENT_PORT))),
         ("--result", Some(RESULT.to_owned())),

@@ -6,7 +6,7 @@ use rivven_fsm::{Decision, restore};
 
 use crate::api::{BlockedBy, RivvenRestore, RivvenRestoreStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, hundredths, kubernetes_time};
+use crate::k8s::write::status::{conditions, kubernetes_time, percent};
 
 /// The status of a restore into a running cluster.
 pub fn build(
@@ -22,7 +22,7 @@ pub fn build(
         reason: Some(decision.reason.as_str().to_owned()),
         message: Some(decision.message.clone()),
         observed_generation: object.metadata.generation,
-        progress: progress.map(hundredths),
+        progress: progress.map(percent),
         finished: done.map(|done| kubernetes_time(done.at)),
         written: done.map(|done| done.written),
         there: done.map(|done| done.there),

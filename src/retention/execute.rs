@@ -13,7 +13,7 @@ pub(crate) async fn delete_expired(
     topic: &str,
     offsets: &[(u32, u64)],
 ) -> Result<(), StepError> {
-    executor.may_act().await?;
+    executor.ensure_sole_leader().await?;
     Ok(brokers
         .delete_records(&target.address, &target.incarnation, topic, offsets)
         .await?)

@@ -81,7 +81,7 @@ async fn look(
     for shortened in schedule.begin(&target.rules, listed, now, told) {
         let (reason, note) = shortened.announcement(grace);
         ctx.executor
-            .tell_warning(cluster, "DeleteExpired", reason, note)
+            .warning_event(cluster, "DeleteExpired", reason, note)
             .await;
     }
     let mut failed = weigh(ctx, target, schedule, grace).await.err();

@@ -18,7 +18,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::memory::{Memory, RetentionResult};
 use crate::observer::Observer;
-use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
+use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{serves, unreadable_scopes};
@@ -54,14 +54,14 @@ pub(crate) async fn retention_target(
     let versions = status.version.as_deref().unwrap_or_default().split(',');
     let said = cluster.annotations().get(ANNOTATION).map(String::as_str);
     let able = as_reported(capabilities(""), "", versions, said);
-    if !is_ours(&able) {
+    if !needs_operator_retention(&able) {
         return None;
     }
     // Somebody may have paused it or changed its spec since.
     let progress = &observer.caches.progress;
     if progress
-        .unread_in::<RivvenCluster>(&namespace)
-        .or(progress.unread_in::<StatefulSet>(&namespace))
+        .stale_in::<RivvenCluster>(&namespace)
+        .or(progress.stale_in::<StatefulSet>(&namespace))
         .is_some()
     {
         return None;
@@ -72,7 +72,7 @@ pub(crate) async fn retention_target(
         uid: &uid,
     };
     let spec = accepted_spec(&observer.caches, key)?;
-    let scope = scope(&spec)?;
+    let scope = retention_scope(&spec)?;
     let keys = read_auth_secret(observer, key).await.keys;
     let (address, incarnation) = admin_broker(
         observer,
@@ -165,7 +165,7 @@ pub(crate) fn expired_offsets(
     let answers = futures::stream::iter(questions).map(async |question| {
         let partition = (question.topic.as_str(), question.partition);
         let answer = brokers
-            .aged(
+            .expired_offset(
                 &target.address,
                 &target.incarnation,
                 partition,

@@ -18,11 +18,11 @@ pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<R
 }
 
 /// Brokers that replicate delete by themselves.
-pub(crate) const fn is_ours(able: &Capabilities) -> bool {
+pub(crate) const fn needs_operator_retention(able: &Capabilities) -> bool {
     !able.retention && !able.partition_metadata
 }
 
-pub(crate) fn scope(spec: &RivvenClusterSpec) -> Option<Scope> {
+pub(crate) fn retention_scope(spec: &RivvenClusterSpec) -> Option<Scope> {
     spec.storage.delete_expired.map(|of| match of {
         DeleteExpired::ManagedTopics => Scope::Managed,
         DeleteExpired::AllTopics => Scope::All,

@@ -102,12 +102,12 @@ fn topic(line: &str) -> Option<&str> {
 }
 
 /// The rules that a file has of a topic.
-pub fn found(file: &str, name: &str) -> BTreeSet<String> {
+pub fn entries_of(file: &str, name: &str) -> BTreeSet<String> {
     lines(file, |topic| topic == name)
 }
 
 /// The rules that a file has of all other topics.
-pub fn found_beside(file: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
+pub fn entries_except(file: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
     lines(file, |topic| !topics.contains(topic))
 }
 
@@ -172,16 +172,16 @@ mod tests {
             ])
         );
         assert_eq!(
-            found(&text, "orders"),
+            entries_of(&text, "orders"),
             entries("orders", &[all.clone(), reads]),
             "in whatever order"
         );
         assert_eq!(
-            found(&text, "orders.eu"),
+            entries_of(&text, "orders.eu"),
             entries("orders.eu", std::slice::from_ref(&all))
         );
         assert_eq!(
-            found_beside(&text, &BTreeSet::from(["orders".to_owned()])),
+            entries_except(&text, &BTreeSet::from(["orders".to_owned()])),
             entries("orders.eu", &[all])
         );
         assert_eq!(
@@ -212,13 +212,13 @@ mod tests {
         let text = file(&all, 0);
         assert!(text.starts_with(TOO_MANY));
         assert!(serde_saphyr::from_str::<Value>(&text).is_ok());
-        assert_eq!(found(&text, "large"), BTreeSet::new());
+        assert_eq!(entries_of(&text, "large"), BTreeSet::new());
         for (topic, whole) in [
             ("small", small),
             ("quiet", quiet),
             ("orders", rules("orders", 100)),
         ] {
-            assert_eq!(found(&text, topic), whole);
+            assert_eq!(entries_of(&text, topic), whole);
         }
         // Many topics of one namespace, each smaller than the others'.
         let many: BTreeSet<String> = (0..20_000)
@@ -229,7 +229,7 @@ mod tests {
             ("home".to_owned(), rules("orders", 100)),
         ]);
         let text = file(&all, 0);
-        assert_eq!(found(&text, "orders"), rules("orders", 100));
+        assert_eq!(entries_of(&text, "orders"), rules("orders", 100));
         assert!(
             (LIMIT - 200..=LIMIT + TOO_MANY.len()).contains(&text.len()),
             "{}",

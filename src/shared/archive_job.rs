@@ -99,7 +99,7 @@ impl Run<'_> {
 }
 
 /// The archive as its pod finds it: a path of the claim lies wherever that is mounted.
-pub(crate) fn place(archive: &Destination) -> String {
+pub(crate) fn location(archive: &Destination) -> String {
     let url = &archive.url;
     url.strip_prefix("file://")
         .map_or_else(|| url.clone(), |path| format!("{ARCHIVES}{path}"))

@@ -23,7 +23,7 @@ const LARGEST_KEYS: usize = 4096;
 
 /// What the operator's own Secret of a cluster holds.
 #[derive(Clone)]
-pub(crate) struct Keys {
+pub(crate) struct AuthKeys {
     /// The token of the brokers' admin API.
     pub(crate) token: Token,
     /// Who the operator was to the brokers when they all had the same users.
@@ -33,7 +33,7 @@ pub(crate) struct Keys {
     pub(crate) live: Arc<Value>,
 }
 
-impl Keys {
+impl AuthKeys {
     fn bytes(&self) -> usize {
         self.token.text().len() + self.login.as_ref().map_or(0, Login::bytes)
     }
@@ -41,14 +41,14 @@ impl Keys {
 
 /// The operator's own Secret of a cluster: how it stands to what is wanted, and what it holds.
 #[derive(Clone)]
-pub(crate) struct OwnSecret {
+pub(crate) struct AuthSecret {
     pub(crate) presence: Presence,
     /// Of a Secret that is missing, what it held when it was last read: brokers run with that
     /// token.
-    pub(crate) keys: Option<Keys>,
+    pub(crate) keys: Option<AuthKeys>,
 }
 
-impl OwnSecret {
+impl AuthSecret {
     const fn without_keys(presence: Presence) -> Self {
         Self {
             presence,
@@ -58,14 +58,14 @@ impl OwnSecret {
 }
 
 /// The operator's own Secret of a cluster.
-pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>) -> OwnSecret {
+pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>) -> AuthSecret {
     if observer.reader.plan_only {
         return assumed_auth_secret(&observer.caches, cluster);
     }
     let name = names::auth_secret(cluster.name);
     let key = cluster.cache_key(&name);
-    if let Some(keys) = observer.reader.cache.get::<Keys>(&key) {
-        return OwnSecret {
+    if let Some(keys) = observer.reader.cache.get::<AuthKeys>(&key) {
+        return AuthSecret {
             presence: Presence::Current,
             keys: Some(keys),
         };
@@ -78,15 +78,15 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
         Ok(Some(secret)) => secret,
         Ok(None) => {
             let last = observer.memory.get(cluster.uid, |state| state.auth.clone());
-            let keys = last.map(|last| Keys {
+            let keys = last.map(|last| AuthKeys {
                 token: last.0,
                 login: last.1,
                 live: Arc::default(),
             });
             let presence = Presence::Missing;
-            return OwnSecret { presence, keys };
+            return AuthSecret { presence, keys };
         }
-        Err(error) => return OwnSecret::without_keys(Presence::Unknown { why: error.cause() }),
+        Err(error) => return AuthSecret::without_keys(Presence::Unknown { why: error.cause() }),
     };
     match (ownership(&secret, cluster.uid), keys(secret)) {
         (Presence::Current, None) => {
@@ -94,7 +94,7 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
                 "it has no usable key {}; delete it to have it made anew",
                 names::TOKEN_KEY
             );
-            OwnSecret::without_keys(Presence::Unknown { why })
+            AuthSecret::without_keys(Presence::Unknown { why })
         }
         (Presence::Current, Some(keys)) => {
             if keys.bytes() <= LARGEST_KEYS {
@@ -107,29 +107,29 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
                 .reader
                 .cache
                 .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
-            OwnSecret {
+            AuthSecret {
                 presence: Presence::Current,
                 keys: Some(keys),
             }
         }
-        (other, _) => OwnSecret::without_keys(other),
+        (other, _) => AuthSecret::without_keys(other),
     }
 }
 
 /// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
 /// and no broker is asked with its token.
-fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> OwnSecret {
+fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> AuthSecret {
     let name = names::config_map(cluster.name);
     let map = caches.json("ConfigMap", cluster.namespace, &name);
     if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
-        return OwnSecret::without_keys(Presence::Missing);
+        return AuthSecret::without_keys(Presence::Missing);
     }
-    let keys = Token::new("unread").map(|token| Keys {
+    let keys = Token::new("unread").map(|token| AuthKeys {
         token,
         login: None,
         live: Arc::default(),
     });
-    OwnSecret {
+    AuthSecret {
         presence: Presence::Current,
         keys,
     }
@@ -143,13 +143,13 @@ pub(crate) fn forget_secrets(reader: &Reader, memory: &Memory, namespace: &str, 
     reader.cache.remove_shared(namespace);
 }
 
-fn keys(live: Value) -> Option<Keys> {
+fn keys(live: Value) -> Option<AuthKeys> {
     let secret: Secret = serde_json::from_value(live.clone()).ok()?;
     let text = |key| credentials::text(&secret, key);
     let login = text(names::USERNAME_KEY)
         .zip(text(names::PASSWORD_KEY))
         .map(|(name, word)| Login::new(name, word));
-    Some(Keys {
+    Some(AuthKeys {
         token: Token::new(&text(names::TOKEN_KEY)?)?,
         login,
         live: Arc::new(live),

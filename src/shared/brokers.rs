@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::auth_secret::Keys;
+use super::auth_secret::AuthKeys;
 use super::credentials::{Credentials, running_credentials};
 use crate::broker::{BrokerAddress, Freshness, Inquiry};
 use crate::k8s::caches::Caches;
@@ -46,7 +46,7 @@ pub(crate) async fn admin_broker(
     observer: &Observer,
     cluster: ObjectKey<'_>,
     brokers: u32,
-    keys: Option<&Keys>,
+    keys: Option<&AuthKeys>,
 ) -> Option<(BrokerAddress, String)> {
     let credentials = running_credentials(
         &observer.caches,
@@ -59,7 +59,7 @@ pub(crate) async fn admin_broker(
         let pod = broker_pod(&observer.caches, cluster, ordinal)?;
         Some((
             broker_address(&observer.settings, cluster, ordinal, &credentials),
-            pod::incarnation(&pod)?.to_owned(),
+            pod::container_id(&pod)?.to_owned(),
         ))
     };
     let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MOST_ORDINALS))

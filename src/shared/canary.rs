@@ -63,14 +63,18 @@ pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Optio
     Some(CanaryTopic {
         brokers: observer.brokers.clone(),
         address: broker_address(&observer.settings, key, 0, &credentials),
-        container_id: pod::incarnation(&pod)?.to_owned(),
+        container_id: pod::container_id(&pod)?.to_owned(),
         name: canary::topic(key.uid),
     })
 }
 
 /// Why topics may not be changed on the running broker. Closes the race with the cluster's status,
 /// which may still be Ready after the broker has started on an empty volume.
-pub(crate) async fn obstacle(observer: &Observer, namespace: &str, name: &str) -> Option<String> {
+pub(crate) async fn blocks_topic_changes(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> Option<String> {
     let cluster = observer.caches.clusters.get(namespace, name)?;
     let cluster = cluster
         .0
@@ -86,7 +90,7 @@ pub(crate) async fn obstacle(observer: &Observer, namespace: &str, name: &str) -
 
 /// The cluster of a backup or restore. It counts as Ready with one of these `reasons`, because that
 /// is when they are needed.
-pub(crate) fn referred_despite(
+pub(crate) fn resolve_cluster_despite(
     caches: &Caches,
     namespace: &str,
     reference: &LocalClusterRef,
@@ -130,6 +134,6 @@ pub(crate) async fn write_canary(
     executor: &Executor,
     topic: &CanaryTopic,
 ) -> Result<(), StepError> {
-    executor.may_write()?;
+    executor.ensure_leader()?;
     Ok(topic.write().await?)
 }

@@ -15,13 +15,13 @@ use crate::k8s::read_cache::Key;
 
 /// How long a certificate that was read counts. Then its Secrets are read again, as it may have
 /// been renewed.
-pub(crate) const COUNTS: Duration = Duration::from_secs(50);
+pub(crate) const SECRET_MAX_AGE: Duration = Duration::from_secs(50);
 
 /// The memory of a private key and its TLS configuration, in bytes.
 const KEY_BYTES: usize = 8192;
 
 /// Why there is no certificate.
-pub(crate) enum Lack {
+pub(crate) enum SecretError {
     /// A Secret is not there.
     Missing(String),
     /// A Secret could not be looked up.
@@ -30,7 +30,7 @@ pub(crate) enum Lack {
     Invalid(String),
 }
 
-impl Lack {
+impl SecretError {
     /// The same as a prerequisite of the spec.
     pub(crate) fn prerequisite(&self) -> Prerequisite {
         match self {
@@ -45,7 +45,7 @@ impl Lack {
         }
     }
 
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match self {
             Self::Missing(what) => format!("{what} does not exist"),
             Self::Unknown(what) => format!("{what} could not be looked up"),
@@ -59,14 +59,14 @@ pub(crate) async fn cached_certificate(
     reader: &Reader,
     cluster: ObjectKey<'_>,
     tls: &TlsSpec,
-) -> Option<Result<Arc<Certificate>, Lack>> {
+) -> Option<Result<Arc<Certificate>, SecretError>> {
     let secret = tls.secret(cluster.name)?;
     let what = format!(
         "certificate in {secret} and {:?}",
         tls.client_ca_secret_name
     );
     let key = Key::shared(cluster.namespace, what);
-    if let Some(certificate) = reader.cache.newer_than(&key, COUNTS) {
+    if let Some(certificate) = reader.cache.newer_than(&key, SECRET_MAX_AGE) {
         return Some(Ok(certificate));
     }
     let read = read_certificate(
@@ -89,7 +89,7 @@ async fn read_certificate(
     namespace: &str,
     secret: &str,
     clients: Option<&str>,
-) -> Result<Arc<Certificate>, Lack> {
+) -> Result<Arc<Certificate>, SecretError> {
     let own = read_secret(reader, namespace, secret).await?;
     let clients = match clients {
         Some(name) => Some(read_secret(reader, namespace, name).await?),
@@ -98,11 +98,12 @@ async fn read_certificate(
     let value =
         |secret: &Secret, key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.clone());
     let needed = |key: &str| {
-        value(&own, key).ok_or_else(|| Lack::Invalid(format!("Secret {secret} has no {key}")))
+        value(&own, key)
+            .ok_or_else(|| SecretError::Invalid(format!("Secret {secret} has no {key}")))
     };
     let clients = match &clients {
         Some(clients) => Some(value(clients, "ca.crt").ok_or_else(|| {
-            Lack::Invalid("the Secret tls.clientCaSecretName has no ca.crt".to_owned())
+            SecretError::Invalid("the Secret tls.clientCaSecretName has no ca.crt".to_owned())
         })?),
         None => None,
     };
@@ -114,21 +115,21 @@ async fn read_certificate(
         clients.as_deref(),
     )
     .map(Arc::new)
-    .map_err(|why| Lack::Invalid(format!("Secret {secret}: {why}")))
+    .map_err(|why| SecretError::Invalid(format!("Secret {secret}: {why}")))
 }
 
 pub(crate) async fn read_secret(
     reader: &Reader,
     namespace: &str,
     name: &str,
-) -> Result<Secret, Lack> {
+) -> Result<Secret, SecretError> {
     if reader.plan_only {
-        return Err(Lack::Unknown(format!("Secret {name}")));
+        return Err(SecretError::Unknown(format!("Secret {name}")));
     }
     match reader.get::<Secret>(namespace, name).await {
         Ok(Some(secret)) => Ok(secret),
-        Ok(None) => Err(Lack::Missing(format!("Secret {name}"))),
-        Err(_) => Err(Lack::Unknown(format!("Secret {name}"))),
+        Ok(None) => Err(SecretError::Missing(format!("Secret {name}"))),
+        Err(_) => Err(SecretError::Unknown(format!("Secret {name}"))),
     }
 }
 
@@ -140,6 +141,6 @@ pub(crate) async fn client_tls(
 ) -> Option<Tls> {
     Some(match cached_certificate(reader, cluster, tls).await? {
         Ok(certificate) => certificate.tls.clone(),
-        Err(lack) => Tls::unavailable(lack.words()),
+        Err(lack) => Tls::unavailable(lack.message()),
     })
 }

@@ -7,7 +7,7 @@ use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus};
 use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::{Scope, place};
+use crate::k8s::caches::progress::{Scope, describe_scope};
 use crate::names;
 
 /// The cluster that an object in `namespace` refers to.
@@ -18,9 +18,9 @@ pub(crate) fn resolve_cluster(
 ) -> fsm::Cluster {
     let home = reference.target(namespace).0;
     // What the cache has of it may be outdated.
-    if let Some(scope) = caches.progress.unread_in::<RivvenCluster>(home) {
+    if let Some(scope) = caches.progress.stale_in::<RivvenCluster>(home) {
         return fsm::Cluster::Unknown {
-            why: format!("the operator cannot read {}", place(&scope)),
+            why: format!("the operator cannot read {}", describe_scope(&scope)),
         };
     }
     let Some(found) = caches.clusters.get(home, &reference.name) else {
@@ -68,7 +68,7 @@ pub(crate) fn unreadable_scopes<K: Resource<DynamicType = ()>>(
     home: &str,
     cluster: &str,
 ) -> Vec<Scope> {
-    let mut unread = caches.progress.unread::<K>();
+    let mut unread = caches.progress.stale_scopes::<K>();
     unread.retain(|scope| {
         scope
             .as_ref()

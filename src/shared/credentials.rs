@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::certificate::{COUNTS, Lack, client_tls, read_secret};
+use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret};
 use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Tls};
 use crate::k8s::caches::Caches;
@@ -39,15 +39,16 @@ pub(crate) async fn read_users(
     reader: &Reader,
     namespace: &str,
     name: &str,
-) -> Result<Arc<Users>, Lack> {
+) -> Result<Arc<Users>, SecretError> {
     let key = Key::shared(namespace, format!("users in {name}"));
-    if let Some(users) = reader.cache.newer_than(&key, COUNTS) {
+    if let Some(users) = reader.cache.newer_than(&key, SECRET_MAX_AGE) {
         return Ok(users);
     }
     let before = reader.cache.get::<Arc<Users>>(&key);
     let secret = read_secret(reader, namespace, name).await?;
     let value = |key| {
-        text(&secret, key).ok_or_else(|| Lack::Missing(format!("key {key} of Secret {name}")))
+        text(&secret, key)
+            .ok_or_else(|| SecretError::Missing(format!("key {key} of Secret {name}")))
     };
     let (file, login) = (
         value(names::USERS_KEY)?,

@@ -13,7 +13,7 @@ use crate::names;
 /// Whether an object has the say about a topic of this cluster: it made or adopted the topic
 /// there, may still refer to the cluster, and no older object is about the topic.
 pub(crate) fn manages_topic(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
-    made_there(topic, cluster)
+    is_claimed_on(topic, cluster)
         && allows(cluster, &topic.namespace().unwrap_or_default())
         && older_duplicate(caches, topic).is_none()
 }
@@ -55,7 +55,7 @@ fn duplicates(caches: &Caches, topic: &RivvenTopic) -> Vec<RivvenTopic> {
     let wanted = key(topic);
     caches
         .topic_names
-        .others(topic)
+        .duplicates(topic)
         .into_iter()
         .filter_map(|(namespace, name)| caches.topics.get(&namespace, &name)?.at_least_outline())
         .filter(|other| other.metadata.deletion_timestamp.is_none() && key(other) == wanted)
@@ -80,6 +80,6 @@ fn age(topic: &RivvenTopic) -> (Option<DateTime<Utc>>, Option<String>) {
 }
 
 /// Whether an object made or adopted its topic in this cluster.
-pub(crate) fn made_there(topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
+pub(crate) fn is_claimed_on(topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
     topic.annotations().get(names::TOPIC_MARK) == cluster.metadata.uid.as_ref()
 }

@@ -24,8 +24,8 @@ pub(crate) async fn topic_step(
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::Claim { .. } => executor.may_write()?,
-        _ => executor.may_act().await?,
+        Step::Claim { .. } => executor.ensure_leader()?,
+        _ => executor.ensure_sole_leader().await?,
     }
     let name = &view.observation.requested.topic;
     match step {
@@ -80,7 +80,7 @@ pub(crate) async fn topic_step(
                     .filter(|_| *anew && assignments.is_empty())
                     && let topic_of = (name.as_str(), *partitions)
                     && let Some(at) = brokers
-                        .made_at(address, incarnation, topic_of, token, began)
+                        .creation_time(address, incarnation, topic_of, token, began)
                         .await
                 {
                     executor

@@ -9,7 +9,7 @@ use rivven_fsm::topic::{self as fsm, Acls};
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Token, TopicState, capabilities_of};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::place;
+use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_finalizer;
 use crate::k8s::pod;
@@ -89,7 +89,7 @@ pub(crate) async fn observe_topic(
             || is_adoptable(&observer.caches, home, cluster_name, &topic.topic_name()),
         unread: unreadable_scopes::<RivvenTopic>(&observer.caches, home, cluster_name)
             .first()
-            .map(place),
+            .map(describe_scope),
         requested,
         cluster,
         older,
@@ -152,7 +152,7 @@ async fn describe_topic(
     let Some((address, incarnation)) = &cluster.broker else {
         return (fsm::Reported::NotAsked, None);
     };
-    if let Some(why) = Box::pin(canary::obstacle(
+    if let Some(why) = Box::pin(canary::blocks_topic_changes(
         observer,
         &address.namespace,
         &topic.spec.cluster_ref.name,
@@ -190,7 +190,7 @@ async fn describe_topic(
         Some(made_at) => {
             observer
                 .brokers
-                .left_over(address, incarnation, (name, state.partitions), made_at)
+                .leftover_records(address, incarnation, (name, state.partitions), made_at)
                 .await
         }
         None => Ok(Vec::new()),
@@ -250,7 +250,7 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
         .as_ref()
         .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY))
     {
-        Some(file) if acls::found(file, &name) == acls::entries(&name, &topic.spec.acls) => {
+        Some(file) if acls::entries_of(file, &name) == acls::entries(&name, &topic.spec.acls) => {
             Acls::Written
         }
         Some(file) if file.starts_with(acls::TOO_MANY) => Acls::TooMany,

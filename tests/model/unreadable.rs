@@ -79,7 +79,7 @@ async fn until(world: &World<Fleet>, what: &str, holds: impl Fn() -> bool) {
         world.sim.step();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("{what}; cannot be read: {:?}", world.health.blind());
+    panic!("{what}; cannot be read: {:?}", world.health.unreadable());
 }
 
 fn said(world: &World<Fleet>, resource: &str, namespace: &str, name: &str) -> Value {
@@ -107,7 +107,7 @@ async fn a_namespace_that_is_lost_is_said_and_the_others_go_on_until_it_is_back(
     })
     .await;
     assert_eq!(phase("team-b"), Value::Null);
-    let [lost] = world.health.blind().try_into().unwrap();
+    let [lost] = world.health.unreadable().try_into().unwrap();
     assert!(
         lost.starts_with("namespace team-b cannot be read, and nothing there is reconciled: "),
         "{lost}"
@@ -125,7 +125,7 @@ async fn a_namespace_that_is_lost_is_said_and_the_others_go_on_until_it_is_back(
 
     world.sim.lose("team-b", false);
     until(&world, "it is served again", || phase("team-b") == "Ready").await;
-    assert_eq!(world.health.blind(), [""; 0]);
+    assert_eq!(world.health.unreadable(), [""; 0]);
     assert!(
         !world
             .metrics
@@ -312,12 +312,12 @@ async fn caches_that_do_not_fill_within_a_minute_show() {
     });
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert!(
-        world.health.is_ready() && world.health.blind().is_empty(),
+        world.health.is_ready() && world.health.unreadable().is_empty(),
         "{:?}",
-        world.health.blind()
+        world.health.unreadable()
     );
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let said = world.health.blind();
+    let said = world.health.unreadable();
     assert!(
         matches!(&said[..], [one] if one.starts_with("Job of all namespaces cannot be read, and nothing there is")),
         "{said:?}"

@@ -132,7 +132,7 @@ async fn ready_when_told_so_whether_leader_or_not() {
         StatusCode::SERVICE_UNAVAILABLE
     );
     health.set_ready(true);
-    health.set_blind(vec!["namespace team-b cannot be read".to_owned()]);
+    health.set_unreadable(vec!["namespace team-b cannot be read".to_owned()]);
     let answer = get(addr, "/readyz").await;
     assert_eq!(
         (answer.status, &*answer.body),
@@ -488,7 +488,7 @@ fn everything_counted() -> Metrics {
             lags,
         },
     );
-    metrics.blind(std::iter::once((
+    metrics.unreadable(std::iter::once((
         "team-b".to_owned(),
         "RivvenCluster".to_owned(),
     )));

@@ -193,7 +193,7 @@ async fn say_again(
     let partitions = Partitions::Known(partitions(topics, &ordinals).into());
     for said in &status.brokers {
         let pod = pods.iter().find(|pod| pod.name_any() == said.name);
-        let (Some(incarnation), Some(version)) = (pod.and_then(pod::incarnation), &said.version)
+        let (Some(container_id), Some(version)) = (pod.and_then(pod::container_id), &said.version)
         else {
             continue;
         };
@@ -224,7 +224,7 @@ async fn say_again(
             logins: Vec::new(),
         };
         brokers
-            .assume(&address, incarnation, answer, partitions.clone())
+            .assume(&address, container_id, answer, partitions.clone())
             .await;
     }
 }

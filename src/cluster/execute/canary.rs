@@ -31,7 +31,7 @@ pub(super) async fn create_canary(
             .api::<Pod>(&address.namespace)
             .get_opt(&address.pod)
             .await?;
-        if live.as_ref().and_then(pod::incarnation) != Some(container) {
+        if live.as_ref().and_then(pod::container_id) != Some(container) {
             return Err(StepError::conflict("the broker has restarted"));
         }
     }
@@ -55,7 +55,7 @@ pub(crate) async fn record_canary(
     cluster: &mut RivvenCluster,
     state: &State,
 ) -> StepResult {
-    executor.may_write()?;
+    executor.ensure_leader()?;
     let annotation = json!(Annotation {
         cluster: cluster.uid(),
         state: state.clone()

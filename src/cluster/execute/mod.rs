@@ -38,9 +38,9 @@ pub(crate) async fn cluster_step(
 ) -> StepResult {
     match step {
         Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
-            executor.may_write()?
+            executor.ensure_leader()?
         }
-        _ => executor.may_act().await?,
+        _ => executor.ensure_sole_leader().await?,
     }
     ensure_claims_not_deleted(
         executor,
@@ -259,7 +259,7 @@ async fn run_step(
             let outcome = at_leader(&name, view, brokers, step).await;
             // Earlier answers are outdated, whether the call took effect or its reply was lost.
             brokers
-                .ask_anew(view.members.iter().map(|(_, address)| address))
+                .invalidate(view.members.iter().map(|(_, address)| address))
                 .await;
             outcome
         }

@@ -16,11 +16,11 @@ use crate::memory::{CollectedAcls, Memory};
 use crate::names;
 use crate::shared::acls::{self, Rules};
 use crate::shared::cluster_ref::unreadable_scopes;
-use crate::shared::topic_owner::{made_there, manages_topic};
+use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
 /// How long what was gathered counts. A cluster's own ConfigMap wakes it: while thousands of topics
 /// are made, each with rules, it would be written without an end.
-pub const GATHERED_FOR: Duration = Duration::from_secs(1);
+pub const ACL_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// Whether the spec of a topic as it is now was looked at, and is not refused.
 pub fn is_accepted(topic: &RivvenTopic) -> bool {
@@ -54,7 +54,7 @@ pub(super) fn add_acls(
     let (uid, generation) = (cluster.uid().unwrap_or_default(), cluster.meta().generation);
     let recent = memory.get(&uid, |state| state.acls.clone());
     let recent =
-        recent.filter(|acls| acls.generation == generation && acls.at.elapsed() < GATHERED_FOR);
+        recent.filter(|acls| acls.generation == generation && acls.at.elapsed() < ACL_DEBOUNCE);
     let collected = recent.unwrap_or_else(|| {
         Arc::new(CollectedAcls {
             rules: collect_acls(caches, cluster, before.map_or("", String::as_str)),
@@ -84,7 +84,7 @@ fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rule
         // elsewhere.
         let counts = |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
         let topic = topic.ok().or_else(|| found.outline()).filter(counts);
-        let Some(topic) = topic.filter(|topic| made_there(topic, cluster)) else {
+        let Some(topic) = topic.filter(|topic| is_claimed_on(topic, cluster)) else {
             continue;
         };
         let name = topic.topic_name();
@@ -96,13 +96,13 @@ fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rule
         let lines = if is_read && (topic.spec.acls.is_empty() || is_accepted(&topic)) {
             acls::entries(&name, &topic.spec.acls)
         } else {
-            acls::found(written, &name)
+            acls::entries_of(written, &name)
         };
         rules.entry(namespace).or_default().extend(lines);
         known.insert(name);
     }
     if !all_read {
-        let others = acls::found_beside(written, &known);
+        let others = acls::entries_except(written, &known);
         rules.entry(home).or_default().extend(others);
     }
     rules

@@ -14,7 +14,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::{Observer, Settings};
-use crate::shared::auth_secret::{OwnSecret, read_auth_secret};
+use crate::shared::auth_secret::{AuthSecret, read_auth_secret};
 use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::credentials::{Credentials, credentials_for};
 
@@ -25,7 +25,7 @@ pub(super) struct Reported {
     pub(super) partitions: fsm::Partitions,
     pub(super) credentials: Credentials,
     /// The operator's own Secret. `None`: no broker runs yet, so it was not read.
-    pub(super) secret: Option<OwnSecret>,
+    pub(super) secret: Option<AuthSecret>,
 }
 
 /// How the brokers of one cluster are asked.
@@ -169,7 +169,7 @@ async fn query_each(
     let can_answer = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
     let answers = brokers.iter().map(|broker| async move {
         let found = broker_pod(&observer.caches, question.cluster, broker.ordinal);
-        let incarnation = found.as_deref().and_then(pod::incarnation);
+        let incarnation = found.as_deref().and_then(pod::container_id);
         let (Some(pod), Some(incarnation)) = (
             broker.pod.as_ref().filter(|pod| can_answer(pod)),
             incarnation,
@@ -232,7 +232,7 @@ async fn query_partitions(
         .filter(|broker| is_healthy(broker))
         .max_by_key(preference);
     let pod = asked.and_then(|broker| broker_pod(&observer.caches, cluster, broker.ordinal));
-    let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::incarnation))
+    let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::container_id))
     else {
         return fsm::Partitions::Unknown {
             why: "no broker answers".to_owned(),
@@ -270,7 +270,7 @@ async fn login_refusals(
     }
     for broker in brokers {
         let pod = broker_pod(&observer.caches, question.cluster, broker.ordinal);
-        let Some(incarnation) = pod.as_deref().and_then(pod::incarnation) else {
+        let Some(incarnation) = pod.as_deref().and_then(pod::container_id) else {
             continue;
         };
         let address = broker_address(

@@ -10,7 +10,7 @@ use crate::api::RivvenClusterSpec;
 use crate::broker::{Certificate, tls};
 use crate::cluster::render;
 use crate::names;
-use crate::shared::certificate::Lack;
+use crate::shared::certificate::SecretError;
 
 /// A certificate that ends sooner is reported.
 const SOON: TimeDelta = TimeDelta::days(14);
@@ -35,7 +35,7 @@ pub(super) struct Verdict {
 /// Whether brokers may be restarted onto the certificate that a spec names, and what is rendered.
 /// `carried`: the certificate that brokers which run were rendered with.
 pub(super) fn judge(
-    read: Option<&Result<Arc<Certificate>, Lack>>,
+    read: Option<&Result<Arc<Certificate>, SecretError>>,
     spec: &RivvenClusterSpec,
     host: impl Fn(u32) -> String,
     carried: Option<&render::Material>,
@@ -47,7 +47,7 @@ pub(super) fn judge(
     let material = carried.cloned();
     let certificate = match read {
         Ok(certificate) => certificate,
-        Err(Lack::Invalid(why)) => {
+        Err(SecretError::Invalid(why)) => {
             return Verdict {
                 material,
                 problem: Some(why.clone()),
@@ -56,7 +56,7 @@ pub(super) fn judge(
         }
         // The issuer has yet to make it.
         Err(lack) if spec.tls.issuer_ref.is_some() => {
-            let awaited = material.is_none().then(|| lack.words());
+            let awaited = material.is_none().then(|| lack.message());
             return Verdict {
                 material,
                 awaited,

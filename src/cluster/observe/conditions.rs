@@ -6,11 +6,11 @@ use rivven_fsm::retention::Enforcement;
 
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::place;
+use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
 use crate::observer::Settings;
-use crate::shared::accepted_spec::{accepted_spec, is_ours, scope};
+use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::cluster_ref::unreadable_scopes;
 
 /// What is told of a cluster's retention, where it is the operator's to enforce.
@@ -21,19 +21,20 @@ pub(crate) fn retention_status(
     observed: &Observation,
 ) -> Option<Enforcement> {
     let able = &observed.capabilities;
-    let spec = accepted_spec(caches, ObjectKey::of(cluster)).filter(|_| is_ours(able))?;
+    let spec =
+        accepted_spec(caches, ObjectKey::of(cluster)).filter(|_| needs_operator_retention(able))?;
     let told = memory
         .get(&cluster.uid()?, |state| state.retention_result.clone())
         .unwrap_or_default();
     let failure = told.failure.or_else(|| {
         let unread = unreadable_scopes::<RivvenTopic>(caches, &cluster.namespace()?, &cluster.name_any());
-        let place = place(unread.first()?);
+        let place = describe_scope(unread.first()?);
         Some(format!(
             "a RivvenTopic in {place} may manage a topic that no other does, and the operator cannot read it"
         ))
     });
     Some(Enforcement {
-        scope: scope(&spec),
+        scope: retention_scope(&spec),
         segment_bytes: spec.config.log_segment_bytes.try_into().unwrap_or(0),
         volume_bytes: observed.storage_bytes,
         fewest_bytes: told.fewest_bytes,

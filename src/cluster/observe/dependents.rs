@@ -4,7 +4,7 @@ use kube::ResourceExt;
 
 use crate::api::{RivvenConnect, RivvenTopic};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::place;
+use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
 
@@ -58,10 +58,11 @@ pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<St
     ));
     unread.sort();
     unread.dedup();
-    all.extend(
-        unread
-            .iter()
-            .map(|scope| format!("whatever does in {}, which cannot be read", place(scope))),
-    );
+    all.extend(unread.iter().map(|scope| {
+        format!(
+            "whatever does in {}, which cannot be read",
+            describe_scope(scope)
+        )
+    }));
     all
 }

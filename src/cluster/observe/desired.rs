@@ -151,7 +151,7 @@ fn operator_namespace(observer: &Observer, cluster: ObjectKey<'_>) -> Option<Arc
 fn remains(stored: &Stored<'_>, storage_bytes: u64) -> Option<Value> {
     match (stored.own_set(), &stored.stateful_set) {
         (Some(live), Some(set)) if !set.deleting => {
-            (set.claim_bytes != storage_bytes).then(|| json!(merge::remains(live).to_string()))
+            (set.claim_bytes != storage_bytes).then(|| json!(merge::carry_over(live).to_string()))
         }
         _ => stored.remains.clone(),
     }

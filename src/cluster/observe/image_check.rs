@@ -17,7 +17,7 @@ use super::stored::Stored;
 use crate::api::common::reference;
 use crate::cluster::render;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
-use crate::k8s::jobs::{is_complete, of_job, pods_of_jobs};
+use crate::k8s::jobs::{compare_job, is_complete, pods_of_jobs};
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
@@ -48,7 +48,7 @@ pub(super) async fn observe(
         };
     };
     let desired = render::image_check::job(input);
-    let check = match (of_job(Some(&desired), live.as_ref(), key.uid), &live) {
+    let check = match (compare_job(Some(&desired), live.as_ref(), key.uid), &live) {
         (Some(Presence::Current), Some(job)) => progress(observer, key.namespace, job).await,
         (Some(Presence::Foreign { owner }), _) => ImageCheck::Blocked {
             why: format!("Job {} belongs to {owner}", names::image_check(key.name)),
@@ -123,7 +123,7 @@ impl Checked {
         compared: &mut Compared,
     ) {
         let job = self.desired.filter(|_| refusals == self.refusal.as_slice());
-        let presence = of_job(job.as_ref(), self.live.as_ref(), uid)
+        let presence = compare_job(job.as_ref(), self.live.as_ref(), uid)
             .filter(|presence| matches!(presence, Presence::Missing | Presence::Surplus { .. }));
         compared.add(
             Object::ImageCheckJob,

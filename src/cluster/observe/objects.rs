@@ -24,8 +24,8 @@ use crate::k8s::read::Reader;
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::{Observer, Settings};
-use crate::shared::auth_secret::{Keys, OwnSecret, read_auth_secret};
-use crate::shared::certificate::Lack;
+use crate::shared::auth_secret::{AuthKeys, AuthSecret, read_auth_secret};
+use crate::shared::certificate::SecretError;
 use crate::shared::credentials::Users;
 
 /// How the live objects stand to the desired ones.
@@ -109,7 +109,7 @@ fn compare_secret(
     reader: &Reader,
     memory: &Memory,
     stored: &Stored<'_>,
-    secret: OwnSecret,
+    secret: AuthSecret,
     desired: &Desired,
     compared: &mut Compared,
 ) {
@@ -117,7 +117,7 @@ fn compare_secret(
         .objects
         .get(&Object::AuthSecret)
         .unwrap_or(&Value::Null);
-    let is_drifted = |keys: &Keys| {
+    let is_drifted = |keys: &AuthKeys| {
         compare_object(memory, wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
     };
     let is_there = secret.presence == Presence::Current;
@@ -203,7 +203,7 @@ fn find_unwanted(
 pub(super) fn login_to_keep(
     caches: &Caches,
     cluster: ObjectKey<'_>,
-    users: Option<&Result<Arc<Users>, Lack>>,
+    users: Option<&Result<Arc<Users>, SecretError>>,
     kept: Option<&Login>,
 ) -> Option<Login> {
     let users = match users {

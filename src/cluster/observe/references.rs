@@ -17,10 +17,10 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
-use crate::shared::certificate::{Lack, cached_certificate};
+use crate::shared::certificate::{SecretError, cached_certificate};
 use crate::shared::credentials::{Users, read_users};
 
-type ReadCertificate = Result<Arc<Certificate>, Lack>;
+type ReadCertificate = Result<Arc<Certificate>, SecretError>;
 
 /// What specs refer to, as it was read. What could not be read is here as well, with the reason.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(super) struct References<'a> {
     /// By the settings that name them. `None`: brokers serve none.
     certificates: Vec<(&'a TlsSpec, Option<ReadCertificate>)>,
     /// By the Secret.
-    users: BTreeMap<&'a str, Result<Arc<Users>, Lack>>,
+    users: BTreeMap<&'a str, Result<Arc<Users>, SecretError>>,
     /// The hash of the rules of who may do what, by the ConfigMap. `None`: there is no such
     /// ConfigMap.
     rules: BTreeMap<&'a str, Result<Option<String>, ObserveError>>,
@@ -95,7 +95,10 @@ impl References<'_> {
     }
 
     /// The users that a spec names, if any.
-    pub(super) fn users(&self, spec: &RivvenClusterSpec) -> Option<&Result<Arc<Users>, Lack>> {
+    pub(super) fn users(
+        &self,
+        spec: &RivvenClusterSpec,
+    ) -> Option<&Result<Arc<Users>, SecretError>> {
         self.users.get(spec.users()?)
     }
 
@@ -108,7 +111,7 @@ impl References<'_> {
         let users = self
             .users(spec)
             .and_then(|users| users.as_ref().err())
-            .map(Lack::prerequisite);
+            .map(SecretError::prerequisite);
         let rules = spec.rules().and_then(|name| {
             let present = self.rules.get(name)?.as_ref().ok().map(Option::is_some);
             Some(Prerequisite {
@@ -175,6 +178,7 @@ mod tests {
     use crate::broker::{Access, Brokers};
     use crate::k8s::caches::Caches;
     use crate::k8s::read_cache::MAX_AGE;
+    use crate::observer::Observer;
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_seen_in_time_and_what_is_away_changes_nothing() {

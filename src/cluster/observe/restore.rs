@@ -17,7 +17,7 @@ use crate::api::backup::RestoreFrom;
 use crate::cluster::render;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::jobs::{Attempt, is_complete, of_job, outcome, pods_of_jobs};
+use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::{Observer, Settings};
@@ -53,7 +53,7 @@ pub(super) async fn observe_restore_job(
     let Some(set) = desired.objects.get(&Object::StatefulSet) else {
         // A Job holds the volume that it writes, also from its cluster's deletion.
         if let Some(job) = cached_object(&observer.caches, key, Object::RestoreJob) {
-            let presence = of_job(None, Some(&job), key.uid);
+            let presence = compare_job(None, Some(&job), key.uid);
             compared.add(Object::RestoreJob, presence.map(|is| (is, Some(job))));
         }
         return Ok(Restoring::default());
@@ -69,7 +69,7 @@ pub(super) async fn observe_restore_job(
         }
     };
     let from = chosen.spec(stored).restore_from.as_ref();
-    let purpose = from.map(|from| render::restore::purpose(from, set));
+    let purpose = from.map(|from| render::restore::fingerprint(from, set));
     let made_for = claim
         .as_ref()
         .and_then(|claim| claim.annotations().get(names::RESTORING));
@@ -95,7 +95,7 @@ pub(super) async fn observe_restore_job(
         .map(|(from, claim)| restore_job(&observer.settings, &input, from, set, claim));
     let volume = purpose.map(|purpose| render::restore::volume(&input, set, &purpose));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
-    let presence = of_job(job.as_ref(), live.as_ref(), key.uid);
+    let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let restore = match (&presence, &live) {
         (Some(Presence::Current), Some(live)) => {
             restore_progress(&observer.caches, key.namespace, live)

@@ -116,7 +116,7 @@ pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) ->
     let measured = observer
         .kubelets
         .is_some()
-        .then_some(kubelets::EVERY)
+        .then_some(kubelets::POLL_INTERVAL)
         .filter(|_| runs);
     measured
         .into_iter()

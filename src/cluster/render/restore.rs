@@ -15,7 +15,7 @@ const KEPT: u32 = 7 * 24 * 3600;
 
 /// What a volume is made for: another backup, or another size, needs another one. `set` is the desired
 /// StatefulSet.
-pub fn purpose(from: &RestoreFrom, set: &Value) -> String {
+pub fn fingerprint(from: &RestoreFrom, set: &Value) -> String {
     let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
     metadata::hash(&[json!([from, claim]).to_string().as_bytes()])
 }
@@ -50,13 +50,13 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
     let labels = names::restore_labels(input.name);
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
     metadata["annotations"][names::SOURCE] = json!(metadata::hash(&[
-        purpose(from, set).as_bytes(),
+        fingerprint(from, set).as_bytes(),
         claim.as_bytes()
     ]));
 
     let broker = &set["spec"]["template"]["spec"];
     let mut options = vec![
-        ("--source", Some(archive_job::place(&from.source))),
+        ("--source", Some(archive_job::location(&from.source))),
         ("--point", from.point.clone()),
         ("--volume", Some(pod::DATA_DIR.to_owned())),
         (

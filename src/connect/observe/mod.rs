@@ -122,7 +122,7 @@ fn initial_view(
         problems: spec.problems(key.name),
         unsupported: [
             spec.unsupported(),
-            translate::lacking(spec),
+            translate::unsupported(spec),
             login_unsupported(caches, key.namespace, spec),
         ]
         .concat(),

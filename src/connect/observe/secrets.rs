@@ -335,7 +335,7 @@ pub(super) async fn hide(worker: &mut fsm::Worker, values: &[String]) {
     let pods = worker.pods.iter_mut();
     texts.extend(pods.filter_map(|pod| Some(&mut pod.pod.last_exit.as_mut()?.log)));
     for text in texts {
-        *text = redact::without(text, values);
+        *text = redact::sanitize(text, values);
         yield_now().await;
     }
 }

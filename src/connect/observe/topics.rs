@@ -12,7 +12,7 @@ use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenConnect, RivvenTopic};
 use crate::broker::topic_config;
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::place;
+use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 use crate::shared::auth_secret::read_auth_secret;
@@ -53,7 +53,7 @@ pub(super) async fn list_topics(
     let Some((address, incarnation)) = &view.broker else {
         return Err("no broker runs".to_owned());
     };
-    if let Some(why) = canary::obstacle(observer, home, name).await {
+    if let Some(why) = canary::blocks_topic_changes(observer, home, name).await {
         return Err(why);
     }
     let listing = observer
@@ -86,7 +86,7 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
     let maker = |topic: &str| {
         caches
             .topic_names
-            .about(home, cluster, topic)
+            .of_topic(home, cluster, topic)
             .into_iter()
             .find(is_to_make)
     };
@@ -106,7 +106,7 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
     let unread = unread.first().map(|scope| {
         format!(
             "a RivvenTopic in {} may be to make it: the operator cannot read it",
-            place(scope)
+            describe_scope(scope)
         )
     });
     let promised = sources.chain(sinks).filter_map(|topic| {

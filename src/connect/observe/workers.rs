@@ -266,7 +266,7 @@ async fn query_worker(
     port: u16,
 ) -> fsm::Answer {
     let address = pod::address(pod, port);
-    let (Some(address), Some(incarnation)) = (address, pod::incarnation(pod)) else {
+    let (Some(address), Some(incarnation)) = (address, pod::container_id(pod)) else {
         return fsm::Answer::NotAsked;
     };
     brokers

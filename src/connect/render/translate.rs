@@ -308,7 +308,7 @@ fn mysql(source: &SourceConnector) -> Result<(), Cause> {
 }
 
 /// What the worker cannot do at all: one more reason to run nothing of the spec.
-pub fn lacking(spec: &RivvenConnectSpec) -> Vec<String> {
+pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
     if !spec.tls.enabled || !is_released(&spec.image) || is_newer(&spec.image, &spec.version) {
         return Vec::new();
     }

@@ -113,27 +113,27 @@ pub struct TopicNames(Arc<Mutex<BTreeSet<String>>>);
 
 impl TopicNames {
     /// An object was seen. Called before it is reconciled.
-    pub fn seen(&self, topic: &RivvenTopic) {
+    pub fn insert(&self, topic: &RivvenTopic) {
         self.0.lock().insert(path(topic));
     }
 
     /// An object is gone. The others about its topic.
-    pub fn gone(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
+    pub fn remove(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
         self.0.lock().remove(&path(topic));
-        self.others(topic)
+        self.duplicates(topic)
     }
 
     /// Namespace and name of the other objects about the same topic.
-    pub fn others(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
+    pub fn duplicates(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
         let own = (topic.namespace().unwrap_or_default(), topic.name_any());
         let (home, cluster) = topic.spec.cluster_ref.target(&own.0);
-        let mut about = self.about(home, cluster, &topic.topic_name());
+        let mut about = self.of_topic(home, cluster, &topic.topic_name());
         about.retain(|other| *other != own);
         about
     }
 
     /// Namespace and name of the objects about a topic of a cluster.
-    pub fn about(&self, home: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
+    pub fn of_topic(&self, home: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
         self.under(&format!("{home}/{cluster}/{topic}/"))
     }
 

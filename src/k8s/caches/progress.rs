@@ -49,7 +49,7 @@ struct Failure {
 
 /// What cannot be read in one scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blind {
+pub struct Unreadable {
     /// A namespace, or all of them.
     pub scope: Scope,
     /// The kinds.
@@ -64,7 +64,7 @@ pub struct Blind {
     why: String,
 }
 
-impl fmt::Display for Blind {
+impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.entirely {
             write!(f, "{} of ", self.kinds.join(", "))?;
@@ -77,7 +77,7 @@ impl fmt::Display for Blind {
         write!(
             f,
             "{} cannot be read, and {so}: {}",
-            place(&self.scope),
+            describe_scope(&self.scope),
             self.why
         )?;
         match &self.scope {
@@ -91,7 +91,7 @@ impl fmt::Display for Blind {
 }
 
 /// A scope, for a person.
-pub fn place(scope: &Scope) -> String {
+pub fn describe_scope(scope: &Scope) -> String {
     scope.as_ref().map_or_else(
         || "all namespaces".to_owned(),
         |namespace| format!("namespace {namespace}"),
@@ -106,7 +106,7 @@ impl Default for Progress {
 
 impl Progress {
     /// One more watch. What is returned is told of everything that it brings.
-    pub fn one_more<K: Resource<DynamicType = ()>>(
+    pub fn register<K: Resource<DynamicType = ()>>(
         &self,
         scope: &Scope,
     ) -> impl FnMut(&watcher::Result<watcher::Event<K>>) + Send + use<K> {
@@ -138,7 +138,7 @@ impl Progress {
 
     /// Waits until a reconcile in a namespace can tell what is absent: all there was listed, and
     /// all elsewhere too, or it cannot be. What cannot be read must not hold the other namespaces
-    /// up; [`unread`](Self::unread) tells of it.
+    /// up; [`stale_scopes`](Self::stale_scopes) tells of it.
     pub(crate) async fn wait(&self, namespace: &str) {
         let is_needed = |watch: &Watch| watch.covers(namespace) && !watch.is_recent();
         let ready = |all: &Vec<Watch>| {
@@ -151,7 +151,7 @@ impl Progress {
 
     /// Where the objects of a kind cannot be read: there "not in the cache" means nothing, and what
     /// is in it may be outdated.
-    pub fn unread<K: Resource<DynamicType = ()>>(&self) -> Vec<Scope> {
+    pub fn stale_scopes<K: Resource<DynamicType = ()>>(&self) -> Vec<Scope> {
         let kind = K::kind(&());
         let all = self.0.borrow();
         let unread = all
@@ -161,8 +161,8 @@ impl Progress {
     }
 
     /// The same for one namespace.
-    pub fn unread_in<K: Resource<DynamicType = ()>>(&self, namespace: &str) -> Option<Scope> {
-        self.unread::<K>()
+    pub fn stale_in<K: Resource<DynamicType = ()>>(&self, namespace: &str) -> Option<Scope> {
+        self.stale_scopes::<K>()
             .into_iter()
             .find(|scope| scope.as_deref().is_none_or(|only| only == namespace))
     }
@@ -187,14 +187,14 @@ impl Progress {
     }
 
     /// What cannot be read, one for each scope.
-    pub fn blind(&self) -> Vec<Blind> {
+    pub fn unreadable(&self) -> Vec<Unreadable> {
         let all = self.0.borrow();
         let scopes: BTreeSet<&Scope> = all.iter().map(|watch| &watch.scope).collect();
         let blind = |scope: &Scope| {
             let (blind, sees): (Vec<_>, Vec<_>) =
                 watches(&all, scope).partition(|watch| watch.is_blind());
             let failure = blind.first()?.failure.as_ref()?;
-            Some(Blind {
+            Some(Unreadable {
                 scope: scope.clone(),
                 kinds: blind.iter().map(|watch| watch.kind.clone()).collect(),
                 entirely: sees.is_empty(),

@@ -17,7 +17,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, SeqAcc
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use crate::k8s::remembered::recall;
+use crate::k8s::remembered::restore;
 use crate::names;
 
 /// An object is nested less deep than this, or malformed. It leaves room for what is around it in a
@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for Shallow {
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
             metadata.remove("managedFields");
         }
-        recall(&mut object);
+        restore(&mut object);
         Ok(Self(object))
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::error::{StepError, StepResult};
 use super::executor::Executor;
 use super::patch::{conflict_if_gone, only_uid};
-use crate::k8s::merge::{merged, stamped};
+use crate::k8s::merge::{merged, with_hashes};
 use crate::k8s::{compare, written};
 
 /// Field manager of every write.
@@ -54,7 +54,7 @@ impl Executor {
         let is_there = live.is_some_and(|live| !live["metadata"]["uid"].is_null());
         let mut object = match live {
             Some(live) => merged(desired, live),
-            None => stamped(desired),
+            None => with_hashes(desired),
         };
         // The data of a Secret is not part of the hash, because a digest of a token must stay secret too.
         if let Some(secret) = secret {

@@ -35,7 +35,7 @@ impl Executor {
     /// what it tells of.
     ///
     /// `among`: what many objects such as this one have in common.
-    pub async fn tell_transition<K, S>(
+    pub async fn transition_event<K, S>(
         &self,
         object: &K,
         among: Option<&ObjectReference>,
@@ -68,7 +68,7 @@ impl Executor {
     }
 
     /// Tells of one step, done or failed.
-    pub async fn tell_step<K>(
+    pub async fn step_event<K>(
         &self,
         object: &K,
         among: Option<&ObjectReference>,
@@ -85,7 +85,7 @@ impl Executor {
     }
 
     /// Tells what a person has to know that no phase tells.
-    pub async fn tell_warning<K>(
+    pub async fn warning_event<K>(
         &self,
         object: &K,
         action: &'static str,
@@ -102,7 +102,7 @@ impl Executor {
     where
         K: Resource<DynamicType = ()>,
     {
-        if self.may_write().is_err() {
+        if self.ensure_leader().is_err() {
             return;
         }
         let about = object.object_ref(&());
@@ -152,7 +152,7 @@ impl Executor {
         let Some(Sum { count, event }) = sum else {
             return;
         };
-        if self.may_write().is_err() {
+        if self.ensure_leader().is_err() {
             return;
         }
         let written = if let Some(name) = event {

@@ -53,7 +53,7 @@ impl Executor {
     /// own deadline, and every write that could hurt carries a uid or a resourceVersion.
     ///
     /// This is for writes that are refused to the second of two leaders, and for Events.
-    pub(crate) fn may_write(&self) -> Result<(), StepError> {
+    pub(crate) fn ensure_leader(&self) -> Result<(), StepError> {
         match (self.may_write)() {
             Rights::Nothing => Err(StepError::NotLeading),
             Rights::Guarded(_) | Rights::Everything => Ok(()),
@@ -64,7 +64,7 @@ impl Executor {
     /// asked of brokers, and what stops or deletes. If one may still be writing, this waits until
     /// that is over. What was decided meanwhile is decided anew: it does not know what that leader
     /// did last.
-    pub(crate) async fn may_act(&self) -> Result<(), StepError> {
+    pub(crate) async fn ensure_sole_leader(&self) -> Result<(), StepError> {
         match (self.may_write)() {
             Rights::Nothing => Err(StepError::NotLeading),
             Rights::Everything => Ok(()),

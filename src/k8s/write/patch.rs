@@ -91,7 +91,7 @@ impl Executor {
         object: &K,
         wanted: bool,
     ) -> Result<(), StepError> {
-        self.may_write()?;
+        self.ensure_leader()?;
         let mut finalizers: Vec<String> = object
             .finalizers()
             .iter()

@@ -81,7 +81,7 @@ impl Executor {
         if changes.as_object().is_none_or(Map::is_empty) {
             return Ok(None);
         }
-        self.may_write()?;
+        self.ensure_leader()?;
         let patch = json!({ "metadata": { "uid": meta.uid, "resourceVersion": meta.resource_version }, "status": changes });
         let name = meta.name.as_deref().unwrap_or_default();
         let request = Request::new(K::url_path(&(), meta.namespace.as_deref()))
@@ -138,7 +138,7 @@ fn merge_patch(before: &Value, after: &Value) -> Value {
     Value::Object(gone.chain(changed).collect())
 }
 
-pub(crate) fn hundredths(done: u8) -> String {
+pub(crate) fn percent(done: u8) -> String {
     format!("{done}%")
 }
 

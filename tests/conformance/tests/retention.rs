@@ -121,7 +121,7 @@ impl Broker {
     async fn until(&self, topic: &str, before: i64) -> Option<u64> {
         let aged = self
             .brokers
-            .aged(&self.address, &self.incarnation(), (topic, 0), before)
+            .expired_offset(&self.address, &self.incarnation(), (topic, 0), before)
             .await
             .unwrap();
         aged.until(before)
@@ -446,7 +446,7 @@ async fn a_topic_that_is_made_anew_has_old_records_which_are_told_apart_by_their
             .unwrap();
         broker
             .brokers
-            .made_at(address, &incarnation, (topic, 1), &token, began)
+            .creation_time(address, &incarnation, (topic, 1), &token, began)
             .await
     };
     assert_eq!(make(&broker, "new").await, None, "it is empty");
@@ -472,7 +472,7 @@ async fn a_topic_that_is_made_anew_has_old_records_which_are_told_apart_by_their
             let start = broker.incarnation();
             broker
                 .brokers
-                .left_over(&broker.address, &start, ("orders", 1), made_at)
+                .leftover_records(&broker.address, &start, ("orders", 1), made_at)
                 .await
                 .unwrap()
         };

@@ -315,7 +315,8 @@ impl Operator {
         let client = session.client();
         let (_stopper, stop) = shutdown::pair();
         let executor = Executor::new(client.clone(), Arc::clone(&self.may_write));
-        let brokers = Brokers::listing(self.access.clone(), Arc::new(|_, _, _| {}), self.resync);
+        let brokers =
+            Brokers::with_resync(self.access.clone(), Arc::new(|_, _, _| {}), self.resync);
         let kubelets = self
             .kubelet
             .as_ref()

@@ -31,7 +31,7 @@ export GOGC=400
 # Every five minutes the API server has it forget what was replaced. By default it does so for a thousand revisions at a
 # time and answers nobody meanwhile, which takes seconds where objects are large.
 start etcd "$BIN/etcd" --data-dir "$STATE/etcd" --unsafe-no-fsync --listen-client-urls http://127.0.0.1:2379 \
-  --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 --compaction-batch-limit=20
+  --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 --experimental-compaction-batch-limit=20
 start kube-apiserver "$BIN/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=10.96.0.0/16 \
   --secure-port=6443 --advertise-address="$NODE_IP" --tls-cert-file="$STATE/pki/apiserver.crt" --tls-private-key-file=apiserver.key \
   --client-ca-file=ca.crt --authorization-mode=Node,RBAC --allow-privileged=true \

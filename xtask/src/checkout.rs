@@ -17,8 +17,7 @@ use crate::{paths, tools};
 
 const PROFILE: &str = "local";
 
-/// The programs that are as the checkout is. Cargo is not asked again: with the tests it chose
-/// other features.
+/// The programs that this process has built.
 static BUILT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 static RELEASED: OnceLock<PathBuf> = OnceLock::new();
@@ -49,10 +48,9 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
     }
     step(&format!("building {}", missing.join(", ")), || {
         let which = missing.iter().flat_map(|name| ["--bin", name]);
-        cargo("build")
-            .args(["--quiet", "--workspace", "--exclude", "xtask"])
-            .args(which)
-            .show()
+        // There are no examples, but the flag enables the features that the tests enable. Without it,
+        // the demo and the tests would each compile most dependencies.
+        cargo_build()?.arg("--examples").args(which).show()
     })?;
     note(missing.into_iter().map(str::to_owned));
     Ok(())
@@ -154,17 +152,7 @@ pub(crate) struct Built {
 
 /// Builds the programs, and the test programs that `which` of cargo's options selects.
 pub(crate) fn tests(which: &[&str]) -> Result<Built> {
-    let build = cargo("build")
-        .args(["--quiet", "--workspace", "--bins", "--message-format=json"])
-        .env("RUSTC_WRAPPER", paths::root().join("xtask/compiler.sh"));
-    let build = match tools::sccache() {
-        Some(sccache) => build
-            .env("RIVVEN_SCCACHE", sccache)
-            .env("SCCACHE_DIR", paths::cache()?.join("sccache"))
-            .env("SCCACHE_IDLE_TIMEOUT", "60")
-            .env("SCCACHE_IGNORE_SERVER_IO_ERROR", "1"),
-        None => build,
-    };
+    let build = cargo_build()?.args(["--bins", "--message-format=json"]);
     let mut child = build.args(which).command().stdout(Stdio::piped()).spawn()?;
     let (mut tests, mut warnings) = (Vec::new(), 0);
     for line in BufReader::new(child.stdout.take().context("the output of cargo")?).lines() {
@@ -215,6 +203,21 @@ const CLIPPY: &str = "clippy-driver";
 pub(crate) fn has_clippy() -> bool {
     static INSTALLED: OnceLock<bool> = OnceLock::new();
     *INSTALLED.get_or_init(|| program(CLIPPY).arg("--version").succeeds())
+}
+
+fn cargo_build() -> Result<Run> {
+    let build = cargo("build")
+        .args(["--quiet", "--workspace"])
+        .env("RUSTC_WRAPPER", paths::root().join("xtask/compiler.sh"));
+    let Some(sccache) = tools::sccache() else {
+        return Ok(build);
+    };
+    Ok(build
+        .env("RIVVEN_SCCACHE", sccache)
+        .env("SCCACHE_DIR", paths::cache()?.join("sccache"))
+        // The server counts as idle while it compiles, so this must outlast the slowest crate.
+        .env("SCCACHE_IDLE_TIMEOUT", "900")
+        .env("SCCACHE_IGNORE_SERVER_IO_ERROR", "1"))
 }
 
 fn cargo(what: &str) -> Run {

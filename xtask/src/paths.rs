@@ -21,3 +21,10 @@ pub(crate) fn cache() -> Result<PathBuf> {
     };
     Ok(base.join("rivven-operator"))
 }
+
+/// The folder of the programs that were installed or built.
+pub(crate) fn bin() -> Result<PathBuf> {
+    let bin = cache()?.join("bin");
+    std::fs::create_dir_all(&bin)?;
+    Ok(bin)
+}

@@ -63,14 +63,14 @@ pub(crate) fn in_advance() {
         let _ = for_cluster();
         let _ = cert_manager();
         let _ = test_worker();
+        let _ = network_policies();
     });
 }
 
 /// Everything that a local Kubernetes needs.
 pub(crate) fn for_cluster() -> Result<()> {
     packages()?;
-    let bin = paths::cache()?.join("bin");
-    fs::create_dir_all(&bin)?;
+    let bin = paths::bin()?;
     let names = [
         "kube-apiserver",
         "kube-controller-manager",
@@ -88,14 +88,16 @@ pub(crate) fn for_cluster() -> Result<()> {
         kubernetes(&bin, &names)?;
     }
     etcd(&bin)?;
-    go(
-        &bin,
-        LOCAL,
-        "coredns",
-        "CoreDNS",
-        "-s -w",
-        &["./coredns".to_owned()],
-    )?;
+    if !ready_made::install(&bin, "coredns", &["coredns=1.8.4"], &["coredns"])? {
+        go(
+            &bin,
+            LOCAL,
+            "coredns",
+            "CoreDNS",
+            "-s -w",
+            &["./coredns".to_owned()],
+        )?;
+    }
     helm().map(drop)
 }
 
@@ -112,22 +114,18 @@ fn kubernetes(bin: &Path, names: &[&str]) -> Result<()> {
     go(bin, LOCAL, LOCAL, &what, &flags, &packages).map(drop)
 }
 
-fn etcd(bin: &Path) -> Result<bool> {
-    go(
-        bin,
-        LOCAL,
-        "etcd",
-        "etcd",
-        "-s -w",
-        &["go.etcd.io/etcd/server/v3".to_owned()],
-    )
+fn etcd(bin: &Path) -> Result<()> {
+    if !ready_made::install(bin, "etcd", &["etcd=3.4.16"], &["etcd"])? {
+        let package = "go.etcd.io/etcd/server/v3".to_owned();
+        go(bin, LOCAL, "etcd", "etcd", "-s -w", &[package])?;
+    }
+    Ok(())
 }
 
 /// cert-manager's controllers, and its CRDs, which stand in its module.
 pub(crate) fn cert_manager() -> Result<()> {
     const MODULE: &str = "github.com/cert-manager/cert-manager";
-    let bin = paths::cache()?.join("bin");
-    fs::create_dir_all(&bin)?;
+    let bin = paths::bin()?;
     let built = go(
         &bin,
         LOCAL,
@@ -159,20 +157,17 @@ pub(crate) fn cert_manager() -> Result<()> {
     Ok(fs::write(crds, text)?)
 }
 
-/// What decides about connections by network policies. A module of its own: with what it needs, all of
-/// Kubernetes would be built anew.
+/// The controller that enforces network policies.
 pub(crate) fn network_policies() -> Result<()> {
-    let bin = paths::cache()?.join("bin");
-    fs::create_dir_all(&bin)?;
+    let bin = paths::bin()?;
     let name = "network-policies";
     let what = "a controller of NetworkPolicies";
-    go(&bin, name, name, what, "-s -w", &["./".to_owned()]).map(drop)
+    go(&bin, LOCAL, name, what, "-s -w", &[format!("./{name}")]).map(drop)
 }
 
 /// The API server of the oldest Kubernetes that is supported, and etcd.
 pub(crate) fn oldest() -> Result<(PathBuf, PathBuf)> {
-    let bin = paths::cache()?.join("bin");
-    fs::create_dir_all(&bin)?;
+    let bin = paths::bin()?;
     let name = "kubernetes-1.28";
     let package = "k8s.io/kubernetes/cmd/kube-apiserver".to_owned();
     let version = "k8s.io/component-base/version";
@@ -187,8 +182,7 @@ pub(crate) fn oldest() -> Result<(PathBuf, PathBuf)> {
 
 /// Helm.
 pub(crate) fn helm() -> Result<PathBuf> {
-    let bin = paths::cache()?.join("bin");
-    fs::create_dir_all(&bin)?;
+    let bin = paths::bin()?;
     if !ready_made::install(&bin, "helm", &["kubernetes-helm=3.19.0"], &["helm"])? {
         let package = "helm.sh/helm/v3/cmd/helm".to_owned();
         go(&bin, LOCAL, "helm", "Helm", "-s -w", &[package])?;
@@ -196,11 +190,10 @@ pub(crate) fn helm() -> Result<PathBuf> {
     Ok(bin.join("helm"))
 }
 
-/// Keeps what dependencies were compiled to, for the next checkout, up to 10 GB. It ends a minute after
-/// the last build. `None`: they are compiled again.
+/// Keeps what dependencies were compiled to, for the next checkout, up to 10 GB. `None`: they
+/// are compiled again.
 pub(crate) fn sccache() -> Option<PathBuf> {
-    let bin = paths::cache().ok()?.join("bin");
-    fs::create_dir_all(&bin).ok()?;
+    let bin = paths::bin().ok()?;
     let name = "sccache";
     let installed = ready_made::install(&bin, name, &["sccache=0.11.0"], &[name]);
     let sccache = bin.join(name);
@@ -442,7 +435,11 @@ fn beside_released(cargo: Run) -> Result<Run> {
 
 /// `cargo deny`.
 pub(crate) fn cargo_deny() -> Result<PathBuf> {
-    let root = paths::cache()?.join("cargo-deny");
+    let (bin, name) = (paths::bin()?, "cargo-deny");
+    if ready_made::install(&bin, name, &["cargo-deny=0.19.0"], &[name])? {
+        return Ok(bin.join(name));
+    }
+    let root = paths::cache()?.join(name);
     let binary = root.join("bin/cargo-deny");
     if program(&binary)
         .arg("--version")

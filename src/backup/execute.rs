@@ -13,7 +13,7 @@ use crate::k8s::write::executor::Executor;
 use crate::names;
 use crate::shared::last_backup::LastBackup;
 
-/// Runs one step of a backup. The answer is what was done, for a person.
+/// Runs one step of a backup, and returns a description of the result.
 pub(crate) async fn backup_step(
     executor: &Executor,
     backup: &mut RivvenBackup,
@@ -33,7 +33,7 @@ pub(crate) async fn backup_step(
         Step::Delete { object, uid } => {
             let namespace = backup.namespace().unwrap_or_default();
             let name = names::backup(&backup.name_any());
-            // Not before its pods are gone: two backups must not write into one archive.
+            // The object must outlive its pods, so that two backups never write to one archive.
             let policy = Some(PropagationPolicy::Foreground);
             match object {
                 Object::Job => executor.delete::<Job>(&namespace, &name, uid, policy).await,

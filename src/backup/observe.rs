@@ -1,4 +1,4 @@
-//! A backup: the Job and the CronJob that make it, and what their pods tell.
+//! Observes a backup: its Job, its CronJob and the results of their pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,24 +29,24 @@ use crate::shared::archive::{archive_prerequisites, archive_unsupported};
 use crate::shared::canary;
 use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, confirmed_losses, point_time};
 
-/// What was seen of a backup, and what the steps that may follow write.
+/// The observed state of a backup, and the objects that its steps write.
 pub struct BackupView {
-    /// What decisions are made from.
+    /// The input of the decision.
     pub observation: fsm::Observation,
-    /// When the next backup begins.
+    /// The start time of the next backup.
     pub next: Option<DateTime<Utc>>,
-    /// How much the run that is under way has saved, in hundredths.
+    /// The progress of the current run, in percent.
     pub progress: Option<u8>,
-    /// The objects that are wanted.
+    /// The desired objects.
     pub desired: BTreeMap<Object, Value>,
     /// The objects that exist.
     pub live: BTreeMap<Object, Value>,
 }
 
-/// What a pod says of the backup that it made, as `rivven-backup create --result` writes it.
+/// The termination message that `rivven-backup create --result` writes.
 #[derive(Deserialize)]
-struct Said {
-    /// The restore point, which is named by the time before which it has all records.
+struct RunResult {
+    /// The restore point, named after the time up to which it has all records.
     point: String,
     records: u64,
     bytes: u64,
@@ -55,7 +55,7 @@ struct Said {
     protected: Vec<String>,
 }
 
-/// The pods of a backup, by what became of them.
+/// The pods of a backup, by outcome.
 #[derive(Default)]
 struct Runs {
     success: Option<LastBackup>,
@@ -63,7 +63,7 @@ struct Runs {
     running: Option<Arc<Pod>>,
 }
 
-/// The same, with the restore points that the last run reported as protected.
+/// Returns the view of a backup, and the restore points that the last run reported as protected.
 pub(crate) async fn observe_backup(
     observer: &Observer,
     backup: &RivvenBackup,
@@ -135,11 +135,10 @@ pub(crate) async fn observe_backup(
     };
     let last = observation.last();
 
-    // The first backup is made at once, so that its user sees whether it can be made. Kubernetes
-    // makes the others by itself, never while the first one is under way: whoever prunes an
-    // archive must be alone.
+    // The first backup runs immediately, so that the user sees whether it works. The CronJob is
+    // created only after that, because pruning needs exclusive access to the archive.
     let is_first = last.is_none() && cron_job.is_none();
-    let is_over = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
+    let first_done = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
     let input = render::Input {
         name,
         namespace,
@@ -153,7 +152,7 @@ pub(crate) async fn observe_backup(
         since: &since(cron_job.as_deref(), spec, now),
     };
     let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
-    if spec.schedule.is_some() && is_over {
+    if spec.schedule.is_some() && first_done {
         desired.insert(
             Object::CronJob,
             desired_cron_job(&observer.caches, backup, &input),
@@ -186,7 +185,7 @@ pub(crate) async fn observe_backup(
 
     let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
     let after = |time| schedule::next(schedule?, &spec.time_zone, time);
-    let begun = cron_job.as_deref().and_then(noted_since);
+    let begun = cron_job.as_deref().and_then(recorded_since);
     observation.due =
         begun.and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
     let view = BackupView {
@@ -215,8 +214,7 @@ fn desired_cron_job(caches: &Caches, backup: &RivvenBackup, input: &render::Inpu
     )
 }
 
-/// What became of the pods since the success that is `noted`, of Jobs that one of the `owners`
-/// controls.
+/// Returns the outcomes of pods since the `noted` success, for Jobs that one of `owners` controls.
 fn runs_since(
     caches: &Caches,
     namespace: &str,
@@ -267,32 +265,32 @@ fn runs_since(
     runs
 }
 
-/// What a pod that ended well has saved. Of one that does not say, the times are known.
+/// Parses the result of a successful pod. Without a termination message, only the times are known.
 fn success(end: &ContainerStateTerminated) -> LastBackup {
     let time = |time: &Option<_>| time.as_ref().map(pod::time).unwrap_or_default();
-    let said: Option<Said> = end
+    let result: Option<RunResult> = end
         .message
         .as_deref()
-        .and_then(|said| serde_json::from_str(said).ok());
-    let until = said.as_ref().and_then(|said| point_time(&said.point));
+        .and_then(|result| serde_json::from_str(result).ok());
+    let until = result.as_ref().and_then(|result| point_time(&result.point));
     let success = Success {
         until: until.unwrap_or_else(|| time(&end.started_at)),
         at: time(&end.finished_at),
-        records: said.as_ref().map_or(0, |said| said.records),
-        bytes: said.as_ref().map_or(0, |said| said.bytes),
-        gaps: said.as_ref().map_or(0, |said| said.gaps),
+        records: result.as_ref().map_or(0, |result| result.records),
+        bytes: result.as_ref().map_or(0, |result| result.bytes),
+        gaps: result.as_ref().map_or(0, |result| result.gaps),
         new_gaps: 0,
     };
-    let protected = said.map(|said| said.protected).unwrap_or_default();
+    let protected = result.map(|result| result.protected).unwrap_or_default();
     LastBackup { success, protected }
 }
 
-fn noted_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
+fn recorded_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
     let noted = cron_job.annotations().get(names::SINCE)?;
     Some(DateTime::parse_from_rfc3339(noted).ok()?.to_utc())
 }
 
-/// Since when the CronJob has had its schedule: what was not due before is not overdue.
+/// Returns the time at which the CronJob got its schedule. No earlier run counts as overdue.
 fn since(cron_job: Option<&CronJob>, spec: &RivvenBackupSpec, now: DateTime<Utc>) -> String {
     let is_same = |live: &&CronJob| {
         live.spec.as_ref().is_some_and(|live| {
@@ -301,7 +299,7 @@ fn since(cron_job: Option<&CronJob>, spec: &RivvenBackupSpec, now: DateTime<Utc>
                 && live.suspend.unwrap_or(false) == spec.suspend
         })
     };
-    let noted = cron_job.filter(is_same).and_then(noted_since);
+    let noted = cron_job.filter(is_same).and_then(recorded_since);
     noted
         .filter(|since| *since <= now + CLOCK_SKEW)
         .unwrap_or(now)

@@ -8,7 +8,7 @@ use crate::k8s::pod_spec;
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
-/// What the objects are made of.
+/// The input for rendering the objects of a backup.
 pub struct Input<'a> {
     /// Name of the backup.
     pub name: &'a str,
@@ -20,7 +20,7 @@ pub struct Input<'a> {
     pub spec: &'a RivvenBackupSpec,
     /// The image that holds `rivven-backup`.
     pub image: &'a str,
-    /// Since when the schedule has been as it is.
+    /// The time of the last change of the schedule.
     pub since: &'a str,
 }
 
@@ -37,7 +37,7 @@ impl Input<'_> {
         metadata::of(&owner, &name, &names::backup_labels(self.name))
     }
 
-    fn of_pods(&self) -> Value {
+    fn pod_metadata(&self) -> Value {
         metadata::of_job_pods(
             &self.spec.inherited_metadata,
             &names::backup_labels(self.name),
@@ -45,23 +45,22 @@ impl Input<'_> {
     }
 }
 
-/// The first backup.
+/// Renders the Job of the first backup.
 pub fn job(input: &Input<'_>) -> Value {
     let mut metadata = input.metadata();
-    // Of what users write, but for what the CronJob is about.
-    let what = RivvenBackupSpec {
+    // The hash covers the spec, except for the fields that affect only the CronJob.
+    let hashed = RivvenBackupSpec {
         schedule: None,
         time_zone: String::new(),
         suspend: false,
         ..input.spec.clone()
     };
     metadata["annotations"][names::SOURCE] =
-        json!(metadata::hash(&[json!(what).to_string().as_bytes()]));
+        json!(metadata::hash(&[json!(hashed).to_string().as_bytes()]));
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(input) })
 }
 
-/// The backups after the first one. Kubernetes keeps the schedule, so they are made while no operator
-/// runs, too.
+/// Renders the CronJob for all later backups, which run even while the operator is down.
 pub fn cron_job(input: &Input<'_>) -> Value {
     let mut metadata = input.metadata();
     metadata["annotations"][names::SINCE] = json!(input.since);
@@ -77,17 +76,17 @@ pub fn cron_job(input: &Input<'_>) -> Value {
             "startingDeadlineSeconds": rivven_fsm::backup::LATEST_START.as_secs(),
             "successfulJobsHistoryLimit": 1,
             "failedJobsHistoryLimit": 1,
-            "jobTemplate": { "metadata": input.of_pods(), "spec": job_spec(input) },
+            "jobTemplate": { "metadata": input.pod_metadata(), "spec": job_spec(input) },
         },
     })
 }
 
-/// The CronJob, whose runs confirm the loss of these restore points.
+/// Renders a CronJob whose runs confirm the loss of these restore points.
 pub(crate) fn cron_job_with_confirmations(input: &Input<'_>, points: &[&str]) -> Value {
     let mut cron_job = cron_job(input);
     let env = cron_job.pointer_mut("/spec/jobTemplate/spec/template/spec/containers/0/env");
     if let Some(Value::Array(env)) = env.filter(|_| !points.is_empty()) {
-        // Not as an option: an older image, which does not know it, would refuse to run.
+        // Not a flag, because an older image would refuse to run with an unknown flag.
         env.push(json!({ "name": "RIVVEN_BACKUP_CONFIRM_LOSS", "value": points.join(",") }));
     }
     cron_job
@@ -118,5 +117,5 @@ fn job_spec(input: &Input<'_>) -> Value {
         command: "create",
         options,
     };
-    run.job_spec(&input.of_pods())
+    run.job_spec(&input.pod_metadata())
 }

@@ -8,7 +8,7 @@ use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{conditions, kubernetes_time, percent};
 
-/// The status of a backup. `next`: when the next one begins.
+/// Builds the status of a backup. `next` is the start time of the next run.
 pub fn build(
     object: &RivvenBackup,
     seen: &backup::Observation,

@@ -19,7 +19,7 @@ use crate::k8s::write::executor::Executor;
 use crate::memory::{Memory, Rejection};
 use crate::names;
 
-/// Runs one step of a connect. The answer is what was done, for a person.
+/// Runs one step of a connect, and returns a description of the result.
 pub(crate) async fn connect_step(
     executor: &Executor,
     connect: &RivvenConnect,
@@ -53,8 +53,7 @@ pub(crate) async fn connect_step(
         }
         Step::Apply(object) => apply_connect(executor, view, *object).await,
         Step::DeleteWorker { index, uid } => {
-            // Foreground: it stays until its pods are gone, so that what it runs is told until
-            // then.
+            // Foreground deletion keeps the worker's connectors visible until its pods are gone.
             let policy = Some(PropagationPolicy::Foreground);
             let name = names::worker(&connect.name_any(), *index);
             let namespace = connect.namespace().unwrap_or_default();
@@ -84,7 +83,7 @@ async fn apply_connect(executor: &Executor, view: &ConnectView, object: Object) 
     executor.write(desired, live, secret).await
 }
 
-/// The content of a worker's Secret: its variables, and the salt that it has or a new one.
+/// Returns the data of a worker's Secret: its variables, and the existing salt or a new one.
 fn secret_data(view: &ConnectView, index: u32) -> Result<Value, StepError> {
     let Some(secret) = view.secrets.get(&index) else {
         return Err(StepError::Internal(format!(
@@ -108,19 +107,19 @@ fn secret_data(view: &ConnectView, index: u32) -> Result<Value, StepError> {
     Ok(json!(data))
 }
 
-/// Creates a topic that a connector needs. That it was made meanwhile is as good.
+/// Creates a topic that a connector needs. Succeeds if the topic already exists.
 async fn create_topic(
     view: &ConnectView,
     brokers: &Brokers,
     topic: &NewTopic,
     assignments: &[Vec<u32>],
 ) -> StepResult {
-    let Some((address, incarnation)) = &view.broker else {
+    let Some((address, container_id)) = &view.broker else {
         return Err(StepError::conflict("no broker runs any more"));
     };
     let outcome = if assignments.is_empty() {
         brokers
-            .create_topic(address, incarnation, &topic.topic, topic.partitions)
+            .create_topic(address, container_id, &topic.topic, topic.partitions)
             .await
     } else {
         let Some(token) = &view.token else {

@@ -33,7 +33,7 @@ pub fn build(
         count(connect::State::Running),
         count(connect::State::Completed),
     );
-    // Those that are scaled.
+    // Jobs do not count as replicas.
     let scaled = seen
         .workers
         .iter()
@@ -43,7 +43,7 @@ pub fn build(
     let pairs = names::connect_selector(&name)
         .into_iter()
         .map(|(key, value)| format!("{key}={value}"))
-        // An autoscaler would count the pods of sources that have ended.
+        // An autoscaler would otherwise count the pods of completed sources.
         .chain([format!("!{JOB_NAME}")]);
     RivvenConnectStatus {
         phase: Some(decision.phase.into()),
@@ -75,13 +75,13 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
         .and_then(|worker| seen.worker(worker)?.current());
     let lag = seen.lags.get(&state.id).copied();
     let report = state.report;
-    // The worker starts a connector again after each of its errors.
+    // The worker restarts a connector after each error.
     let restarts = report
         .as_ref()
         .map(|report| u32::try_from(report.errors).unwrap_or(u32::MAX));
-    let said = match &state.state {
+    let message = match &state.state {
         connect::State::Refused(refusal) => Some(refusal.message.clone()),
-        connect::State::Waiting(words) | connect::State::Unknown(words) => Some(words.clone()),
+        connect::State::Waiting(why) | connect::State::Unknown(why) => Some(why.clone()),
         connect::State::Completed => {
             Some("it has ended by itself; to run it again, change it or delete its Job".to_owned())
         }
@@ -94,7 +94,7 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
             connect::Role::Sink => ConnectorType::Sink,
         },
         state: Some(state.state.as_str().to_owned()),
-        message: said,
+        message,
         worker: pod.map(|pod| pod.name.clone()),
         restarts: restarts
             .zip(pod)

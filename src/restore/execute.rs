@@ -12,7 +12,7 @@ use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
-/// Runs one step of a restore. The answer is what was done, for a person.
+/// Runs one step of a restore, and returns a description of the result.
 pub(crate) async fn restore_step(
     executor: &Executor,
     restore: &mut RivvenRestore,
@@ -25,9 +25,9 @@ pub(crate) async fn restore_step(
     }
     match step {
         Step::Note(outcome) => {
-            let noted = json!(outcome).to_string();
+            let value = json!(outcome).to_string();
             executor
-                .annotate(restore, names::LAST_RESTORE, &noted)
+                .annotate(restore, names::LAST_RESTORE, &value)
                 .await?;
             Ok(format!(
                 "noted that {} records were written",
@@ -38,7 +38,7 @@ pub(crate) async fn restore_step(
         Step::Delete { uid } => {
             let namespace = restore.namespace().unwrap_or_default();
             let name = names::publish(&restore.name_any());
-            // Not before its pods are gone: two must not write into one topic.
+            // The Job must outlive its pods, so that two restores never write to one topic.
             let policy = Some(PropagationPolicy::Foreground);
             executor
                 .delete::<Job>(&namespace, &name, uid, policy)

@@ -1,4 +1,4 @@
-//! A restore into a running cluster: the Job that makes it, and what its pods tell.
+//! Observes a restore into a running cluster: its Job and the results of its pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,26 +24,25 @@ use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
 use crate::shared::canary;
 
-/// What was seen of a restore, and what the steps that may follow write.
+/// The observed state of a restore, and the Job that its steps write.
 pub struct RestoreView {
-    /// What decisions are made from.
+    /// The input of the decision.
     pub observation: fsm::Observation,
-    /// How much of the records is written, in hundredths, while that is under way.
+    /// The progress of a running restore, in percent.
     pub progress: Option<u8>,
-    /// The Job that is wanted.
+    /// The desired Job.
     pub desired: Option<Value>,
 }
 
-/// What a pod says that has restored, as `rivven-backup restore --result` writes it.
+/// The termination message that `rivven-backup restore --result` writes.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Said {
+struct RunResult {
     written: u64,
     there: u64,
     headers_lost: u64,
 }
 
-/// Looks at a restore.
 pub(crate) async fn observe_restore(
     observer: &Observer,
     restore: &RivvenRestore,
@@ -121,7 +120,7 @@ pub(crate) async fn observe_restore(
     })
 }
 
-/// Adds what became of the pods. The answer is the one that is at work.
+/// Adds the outcomes of the Job's pods to the observation, and returns the running pod.
 fn add_attempts(
     caches: &Caches,
     observation: &mut fsm::Observation,
@@ -131,12 +130,12 @@ fn add_attempts(
 ) -> Option<Arc<Pod>> {
     let what = observation.requested.what.clone();
     let done = |end: Option<&ContainerStateTerminated>| {
-        let said = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
-        let Said {
+        let result = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
+        let RunResult {
             written,
             there,
             headers_lost,
-        } = said.unwrap_or_default();
+        } = result.unwrap_or_default();
         Outcome {
             at: end
                 .and_then(|end| end.finished_at.as_ref())
@@ -159,7 +158,7 @@ fn add_attempts(
         }
     }
     observation.running = running.as_deref().map(pod::facts);
-    // Somebody may have deleted its pod.
+    // The pod of a completed Job may have been deleted.
     if observation.unnoted.is_none() && is_complete(job) {
         observation.unnoted = Some(done(None));
     }

@@ -8,9 +8,9 @@ use crate::k8s::pod_spec;
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
-/// Hash of what is restored, and whether that is only tried. How its pods run does not matter.
+/// Hashes the fields that select the data and its target, and `dryRun`. Pod settings are excluded.
 pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
-    let what = json!([
+    let fields = json!([
         spec.cluster_ref.name,
         spec.source,
         spec.point,
@@ -18,7 +18,7 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
         spec.rename,
         spec.dry_run,
     ]);
-    metadata::hash(&[what.to_string().as_bytes()])
+    metadata::hash(&[fields.to_string().as_bytes()])
 }
 
 /// The Job of the restore with this name and uid.
@@ -32,7 +32,7 @@ pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &
     };
     let labels = names::publish_labels(name);
     let mut metadata = metadata::of(&owner, &names::publish(name), &labels);
-    // Everything that makes another Job necessary, also one whose pods were refused.
+    // Any spec change replaces the Job, because it may fix pods that were refused.
     metadata["annotations"][names::SOURCE] =
         json!(metadata::hash(&[json!(spec).to_string().as_bytes()]));
     let target = names::client_service(&spec.cluster_ref.name);

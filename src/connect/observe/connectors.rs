@@ -1,4 +1,4 @@
-//! Which connectors can run, and as what. Other tasks get the thread after each connector.
+//! Validates and translates the connectors of a spec. Yields to other tasks between connectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use rivven_fsm::{Cause, Reason};
 use tokio::task::yield_now;
 
 use super::secrets::Secrets;
-use super::topics::{asked, check_name, managed_topics, missing_topics, read_by, rules};
+use super::topics::{check_name, managed_topics, missing_topics, read_by, requested_topics, rules};
 use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
@@ -17,8 +17,8 @@ use crate::connect::render::translate::{self, Translated};
 use crate::k8s::caches::Caches;
 use crate::memory::Memory;
 
-/// The connectors that can run, as the worker takes them. The view is told why the others
-/// cannot, which topics are read, and which are to be made.
+/// Returns the worker configuration of the connectors that can run. Records in the view why the
+/// others cannot, the topics that sinks read, and the topics to create.
 pub(super) async fn translate_connectors(
     caches: &Caches,
     memory: &Memory,
@@ -28,18 +28,18 @@ pub(super) async fn translate_connectors(
     view: &mut ConnectView,
 ) -> BTreeMap<Connector, Translated> {
     let observation = &mut view.observation;
-    let promised = managed_topics(caches, connect);
+    let managed = managed_topics(caches, connect);
     let refused_topics = match &observation.cluster {
         Cluster::Ready { uid, .. } => rejected_topics(memory, uid),
         _ => BTreeMap::new(),
     };
-    let asked = asked(connect);
+    let requested = requested_topics(connect);
     let rules = rules(
         connect,
         &observation.cluster,
         topics,
-        &promised,
-        &asked,
+        &managed,
+        &requested,
         &refused_topics,
     );
     let completed = |id: &Connector| {
@@ -49,7 +49,7 @@ pub(super) async fn translate_connectors(
             .iter()
             .any(|w| w.completed && w.id == *id)
     };
-    let (translated, refused) = translated(
+    let (translated, refused) = translate_each(
         connect,
         (&rules, matched),
         secrets,
@@ -67,17 +67,22 @@ pub(super) async fn translate_connectors(
     observation.topics = Topics::Known {
         missing: missing_topics(connect, &rules, runs),
         again: again
-            .filter(|topic| rules.refused.get(topic).is_some_and(|said| said.retry))
+            .filter(|topic| {
+                rules
+                    .refused
+                    .get(topic)
+                    .is_some_and(|rejection| rejection.retry)
+            })
             .collect(),
     };
-    for wanted in &mut observation.requested.connectors {
-        wanted.refusal = refused.get(&wanted.id).cloned();
+    for requested in &mut observation.requested.connectors {
+        requested.refusal = refused.get(&requested.id).cloned();
     }
     translated
 }
 
-/// Each enabled connector that has not completed as the worker takes it, or why it is not run.
-async fn translated(
+/// Translates or refuses each enabled connector that has not completed.
+async fn translate_each(
     connect: &RivvenConnect,
     (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
     secrets: &Secrets,

@@ -1,4 +1,4 @@
-//! What was made for a connect and is no longer wanted, although the connect stays.
+//! Finds objects that were created for a connect and are no longer desired.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use crate::k8s::ownership::{ownership, uid_of};
 use crate::k8s::read::Reader;
 use crate::names;
 
-/// Looks for the Service and the `ServiceMonitor` that the spec does not ask for, and adds them
-/// to the view, where steps find them. The `ServiceMonitor`, which no watch shows, is looked
-/// for only if it is `noted`. What is returned is to stay noted.
+/// Adds the Service and the `ServiceMonitor` to the view for deletion if the spec disables them.
+/// The `ServiceMonitor` is not watched, and is read only if it is `recorded` as created. Returns
+/// the objects that still exist and must stay recorded.
 pub(super) async fn find_leftovers(
     caches: &Caches,
     reader: &Reader,
     connect: ObjectKey<'_>,
     spec: &RivvenConnectSpec,
-    noted: &BTreeSet<Object>,
+    recorded: &BTreeSet<Object>,
     view: &mut ConnectView,
 ) -> Result<BTreeSet<Object>, ObserveError> {
     let (health, metrics) = (&spec.settings.health, &spec.settings.metrics);
@@ -34,24 +34,24 @@ pub(super) async fn find_leftovers(
         found.extend(service.map(|live| (Object::Service, live)));
     }
     let monitored = metrics.enabled && metrics.service_monitor;
-    if !monitored && noted.contains(&Object::ServiceMonitor) {
+    if !monitored && recorded.contains(&Object::ServiceMonitor) {
         reader.cache.remove(&monitor_key(connect));
         if let Monitor::Exists(Some(live)) = read_monitor(reader, connect).await? {
             found.push((Object::ServiceMonitor, live));
         }
     }
-    let mut stays = BTreeSet::new();
+    let mut remaining = BTreeSet::new();
     for (object, live) in found {
         match ownership(&live, connect.uid) {
             Presence::Current => {
                 let uid = uid_of(&live);
                 view.observation.leftovers.push((object, uid));
                 view.live.insert(object, live);
-                stays.insert(object);
+                remaining.insert(object);
             }
-            Presence::Deleting => drop(stays.insert(object)),
+            Presence::Deleting => drop(remaining.insert(object)),
             _ => {}
         }
     }
-    Ok(stays)
+    Ok(remaining)
 }

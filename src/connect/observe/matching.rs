@@ -13,14 +13,12 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::observer::Limits;
 
-/// What a ConfigMap can hold, in bytes.
-pub(super) const CONFIG_MAP: usize = 1 << 20;
-/// What a topic takes in a worker's file beside its name, in bytes.
-const LIST_ITEM: usize = 12;
-/// How many names are matched against a pattern before other tasks get the thread.
-const SLICE: usize = 1000;
+pub(super) const MAX_CONFIG_MAP_BYTES: usize = 1 << 20;
+/// The overhead of a topic in a worker's config file, in addition to its name.
+const LIST_ITEM_BYTES: usize = 12;
+const MATCHES_PER_YIELD: usize = 1000;
 
-/// The matched topics by the name of the sink, or why they are too many.
+/// The matched topics by sink name, or an error message if there are too many.
 pub(super) type Matched = Result<Arc<BTreeMap<String, Vec<String>>>, String>;
 
 pub(super) async fn matched(
@@ -62,16 +60,16 @@ async fn match_all(
     let (mut matched, mut bytes) = (BTreeMap::<String, Vec<String>>::new(), 0);
     for (sink, patterns) in sinks {
         let found = matched.entry((*sink).clone()).or_default();
-        for slice in topics.chunks(SLICE.div_ceil(patterns.len())) {
-            // Namespaces take turns, and all of them together use one thread.
+        for slice in topics.chunks(MATCHES_PER_YIELD.div_ceil(patterns.len())) {
+            // Namespaces are served in turn, and share one thread.
             let _permit = limits.matching.acquire(namespace).await;
             for topic in slice {
                 if patterns.iter().any(|pattern| matches(pattern, topic)) {
-                    bytes += topic.len() + LIST_ITEM;
+                    bytes += topic.len() + LIST_ITEM_BYTES;
                     found.push((*topic).clone());
                 }
             }
-            if bytes > CONFIG_MAP {
+            if bytes > MAX_CONFIG_MAP_BYTES {
                 return Err(format!(
                     "sinks: with sink {sink}, the patterns match more topics than the ConfigMap of the workers can list (1 MiB); use narrower patterns, or move sinks to another RivvenConnect"
                 ));

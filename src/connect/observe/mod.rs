@@ -1,5 +1,5 @@
-//! One look at a connect, in stages: its workers, what its connectors need, which of them can run
-//! and where, and the objects that this asks for. The stages add to one [`ConnectView`].
+//! Observes a connect in stages that fill in one [`ConnectView`]: its workers, the Secrets and
+//! topics of its connectors, their placement, and the desired objects.
 
 mod connectors;
 mod leftovers;
@@ -22,10 +22,11 @@ use self::connectors::translate_connectors;
 use self::leftovers::find_leftovers;
 use self::objects::{Monitor, compare_connect, connect_object, read_monitor};
 use self::secrets::{
-    Secrets, connector_secrets, emptied_secrets, hidden, hide, tls_secret_keys, worker_secrets,
+    Secrets, connector_secrets, emptied_secrets, redact_output, secret_values, tls_secret_keys,
+    worker_secrets,
 };
 use self::topics::list_topics;
-use self::view::{enabled, sink_id};
+use self::view::{enabled_connectors, sink_id};
 use self::workers::{Existing, cached_workers, live_workers, may_run, observe_workers, running};
 use super::render::translate::{self, Translated};
 use super::render::{self};
@@ -43,7 +44,6 @@ use crate::shared::cluster_ref::resolve_cluster;
 pub use view::ConnectView;
 pub use view::WorkerSecret;
 
-/// Looks at a connect.
 pub(crate) async fn observe_connect(
     observer: &Observer,
     connect: &RivvenConnect,
@@ -54,17 +54,17 @@ pub(crate) async fn observe_connect(
         Reading::Cached => cached_workers(&observer.caches, key),
         Reading::Newest => live_workers(&observer.reader, key).await?,
     };
-    // The Job that tells that a source has done its work stays, and is no worker any more.
+    // The Job of a completed source is kept as a record, and no longer counts as a worker.
     let completed = existing.completed(&connect.spec);
-    let works = |index: &u32| !completed.values().any(|job| job == index);
+    let is_active = |index: &u32| !completed.values().any(|job| job == index);
     let mut view = initial_view(&observer.caches, &observer.settings, connect, &completed);
     view.observation.placement.runs = running(&existing);
     view.observation
         .placement
         .runs
-        .retain(|index, _| works(index));
+        .retain(|index, _| is_active(index));
 
-    // Also to keep them out of what workers say.
+    // The Secrets are read even if nothing can run, to redact them from worker output.
     let problems = &mut view.observation.requested.problems;
     let mut permit = None;
     let read = connector_secrets(
@@ -76,7 +76,7 @@ pub(crate) async fn observe_connect(
     )
     .await;
     let secrets = match read {
-        // A Secret that cannot be read must not hold a deletion up.
+        // An unreadable Secret must not block deletion.
         Err(_) if view.observation.deletion.is_some() => Secrets::new(),
         read => read?,
     };
@@ -92,10 +92,10 @@ pub(crate) async fn observe_connect(
         &templates(&view.desired),
     )
     .await;
-    workers.retain(|worker| works(&worker.index));
-    let values = hidden(&secrets);
+    workers.retain(|worker| is_active(&worker.index));
+    let values = secret_values(&secrets);
     for worker in &mut workers {
-        hide(worker, &values).await;
+        redact_output(worker, &values).await;
     }
     drop((secrets, values, permit));
     view.observation.workers = workers;
@@ -103,7 +103,7 @@ pub(crate) async fn observe_connect(
     Ok(view)
 }
 
-/// What the object itself says, and the cluster that it refers to.
+/// Builds the view from the object itself and the cluster that it refers to.
 fn initial_view(
     caches: &Caches,
     settings: &Settings,
@@ -111,14 +111,14 @@ fn initial_view(
     completed: &BTreeMap<Connector, u32>,
 ) -> ConnectView {
     let (key, spec) = (ObjectKey::of(connect), &connect.spec);
-    let wanted = |id| fsm::RequestedConnector {
+    let connector = |id| fsm::RequestedConnector {
         completed: completed.contains_key(&id),
         id,
         refusal: None,
     };
     let requested = fsm::RequestedSpec {
         replicas: spec.replicas,
-        connectors: enabled(connect).map(wanted).collect(),
+        connectors: enabled_connectors(connect).map(connector).collect(),
         problems: spec.problems(key.name),
         unsupported: [
             spec.unsupported(),
@@ -161,22 +161,23 @@ fn initial_view(
     }
 }
 
-/// The cluster asks for a login, and a worker has no setting for one (read in the released
-/// source).
+/// Refuses a cluster that requires a login: the released worker's source has no setting for one.
 fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec) -> Vec<String> {
-    let home = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
-    let asks = caches.is_cluster(home, &spec.cluster_ref.name, |c| c.spec.users().is_some());
+    let cluster_ns = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
+    let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, |c| {
+        c.spec.users().is_some()
+    });
     let why = "clusterRef: the brokers ask for a login (auth.mechanism: scram), and a worker has no setting for one; refer to a cluster that asks for none";
-    asks.then(|| why.to_owned()).into_iter().collect()
+    needs_login.then(|| why.to_owned()).into_iter().collect()
 }
 
-/// How far the sinks that run are behind.
+/// Returns the consumer lag of each running sink.
 async fn sink_lags(
     brokers: &Brokers,
     connect: &RivvenConnect,
     view: &ConnectView,
 ) -> BTreeMap<Connector, u64> {
-    let Some((address, incarnation)) = &view.broker else {
+    let Some((address, container_id)) = &view.broker else {
         return BTreeMap::new();
     };
     let running: BTreeSet<Connector> = fsm::states(&view.observation)
@@ -195,7 +196,7 @@ async fn sink_lags(
             continue;
         };
         if let Some(lag) = brokers
-            .lag(address, incarnation, &sink.consumer_group, topics)
+            .lag(address, container_id, &sink.consumer_group, topics)
             .await
         {
             lags.insert(sink_id(sink), lag);
@@ -204,8 +205,7 @@ async fn sink_lags(
     lags
 }
 
-/// What is wanted of a connect whose cluster is Ready: its topics, who runs what, and the
-/// objects.
+/// Adds the desired topics, placement and objects of a connect whose cluster is Ready.
 async fn add_desired(
     observer: &Observer,
     connect: &RivvenConnect,
@@ -225,8 +225,7 @@ async fn add_desired(
     .await?;
     let topics = match topics {
         Ok(topics) => topics,
-        // Nobody knows what a pattern stands for, nor who is refused for a topic: all stays as
-        // it is.
+        // Without the list, patterns cannot be expanded nor topics checked, so nothing changes.
         Err(why) => {
             view.observation.topics = Topics::Unknown { why };
             return Ok(());
@@ -250,7 +249,7 @@ async fn add_desired(
     )
     .await;
 
-    let ledger = connect_object(
+    let config_map = connect_object(
         &observer.caches,
         &observer.reader,
         key,
@@ -258,7 +257,7 @@ async fn add_desired(
         reading,
     )
     .await?;
-    let own = ledger.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let own = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
     let run = translated
         .iter()
         .map(|(id, connector)| (id, connector.ends));
@@ -272,7 +271,7 @@ async fn add_desired(
 
     let noted = own.map(render::noted).unwrap_or_default();
     view.live
-        .extend(ledger.map(|ledger| (Object::ConfigMap, ledger)));
+        .extend(config_map.map(|config_map| (Object::ConfigMap, config_map)));
     render_connect(
         observer,
         connect,
@@ -285,8 +284,7 @@ async fn add_desired(
     compare_connect(observer, key, reading, view).await
 }
 
-/// The objects that workers need for what they are to run. `noted`: those that were made and
-/// that no watch shows.
+/// Renders the desired objects. `noted` lists the unwatched objects that are recorded as created.
 async fn render_connect(
     observer: &Observer,
     connect: &RivvenConnect,
@@ -321,7 +319,7 @@ async fn render_connect(
     let monitor = if metrics.enabled && metrics.service_monitor {
         read_monitor(&observer.reader, key).await?
     } else {
-        Monitor::NotAsked
+        Monitor::Disabled
     };
     view.observation.unmonitored = matches!(monitor, Monitor::NoSuchKind);
     let input = render::Input {
@@ -352,7 +350,7 @@ async fn render_connect(
     Ok(())
 }
 
-/// Whether the spec can be carried out, and its cluster is there for it.
+/// Returns true if the connect is not being deleted, its spec is accepted and its cluster is Ready.
 fn can_run(observed: &fsm::Observation) -> bool {
     let refused = [
         &observed.requested.problems,
@@ -364,7 +362,7 @@ fn can_run(observed: &fsm::Observation) -> bool {
         && matches!(observed.cluster, Cluster::Ready { .. })
 }
 
-/// The hash of each worker's wanted template.
+/// Returns the hash of each worker's desired pod template.
 fn templates(desired: &BTreeMap<Object, Value>) -> BTreeMap<u32, String> {
     let hash = |value: &Value| {
         let annotations = value.pointer("/spec/template/metadata/annotations")?;

@@ -16,12 +16,12 @@ use crate::k8s::read_cache::Key;
 use crate::names;
 use crate::observer::Observer;
 
-/// What became of the `ServiceMonitor` that is asked for.
+/// The state of the `ServiceMonitor`.
 pub(super) enum Monitor {
-    NotAsked,
+    Disabled,
     NoSuchKind,
     Missing,
-    /// As it exists; `None`: as wanted, a while ago.
+    /// The live object, or `None` if the read cache has it as up to date.
     Exists(Option<Value>),
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn compare_connect(
                 found.as_ref(),
                 view.secrets.get(index),
             ),
-            // One that was seen a while ago and was as wanted.
+            // It was up to date recently, so it was not read again.
             Object::ServiceMonitor
                 if found.is_none()
                     && observer
@@ -86,8 +86,7 @@ pub(super) async fn compare_connect(
     Ok(())
 }
 
-/// The `ServiceMonitor`. Its kind is not Kubernetes' own, so it is not watched, and may not be
-/// installed.
+/// Reads the `ServiceMonitor`. It is not watched, and its CRD may not be installed.
 pub(super) async fn read_monitor(
     reader: &Reader,
     connect: ObjectKey<'_>,
@@ -103,8 +102,8 @@ pub(super) async fn read_monitor(
     }
 }
 
-/// One object of a connect: from the cache or, as the watches show only objects with the
-/// operator's labels and a foreign one need not have them, from the API server.
+/// Reads an object of a connect from the cache or the API server. A cache miss proves nothing,
+/// because watches select by the operator's labels, which a foreign object may lack.
 pub(super) async fn connect_object(
     caches: &Caches,
     reader: &Reader,
@@ -119,7 +118,7 @@ pub(super) async fn connect_object(
     }
 }
 
-/// The same from the API server.
+/// Reads an object of a connect from the API server.
 pub(super) async fn read_object(
     reader: &Reader,
     connect: ObjectKey<'_>,
@@ -129,7 +128,7 @@ pub(super) async fn read_object(
     reader.json(object.kind(), connect.namespace, &name).await
 }
 
-/// What an observer remembers the `ServiceMonitor` by.
+/// Returns the key of the `ServiceMonitor` in the read cache.
 pub(super) fn monitor_key(connect: ObjectKey<'_>) -> Key {
     connect.cache_key(Object::ServiceMonitor.kind())
 }
@@ -142,15 +141,14 @@ fn object_name(connect: &str, object: Object) -> String {
     }
 }
 
-/// How a live Job stands to the desired one. It cannot be changed, so whatever the API server made
-/// of it is no drift.
+/// Compares Jobs by hash only. A Job is immutable, so mutations by the API server are not drift.
 fn job_presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
     let Some(live) = live else {
         return Presence::Missing;
     };
-    let made_so = live["metadata"]["annotations"][DESIRED_HASH] == hash(desired);
+    let same_hash = live["metadata"]["annotations"][DESIRED_HASH] == hash(desired);
     match ownership(live, uid) {
-        Presence::Current if !made_so => Presence::Drifted,
+        Presence::Current if !same_hash => Presence::Drifted,
         other => other,
     }
 }

@@ -1,5 +1,4 @@
-//! The Secrets of connects: what connectors name, what workers are given, and what is kept out of
-//! words.
+//! Reads the Secrets of connectors and workers, and redacts their values from worker output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use rivven_fsm::connect::{self as fsm, Object};
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
-use super::matching::CONFIG_MAP;
+use super::matching::MAX_CONFIG_MAP_BYTES;
 use super::view::{ConnectView, WorkerSecret};
 use crate::api::RivvenConnect;
 use crate::connect::render::translate::SecretData;
@@ -26,17 +25,17 @@ use crate::memory::Memory;
 use crate::names;
 use crate::observer::Limits;
 
-/// The content of the Secrets that connectors name. `None`: there is no such Secret.
+/// The content of the Secrets that connectors refer to. `None` if a Secret does not exist.
 pub(super) type Secrets = BTreeMap<String, Option<Arc<SecretData>>>;
 
-/// How much the Secrets of one connect may hold together, in bytes: they are kept for a while.
-const TOGETHER: usize = 4 * 1024 * 1024;
-/// The same if a Secret counts once for each connector that names it: each gets a copy.
-const COPIES: usize = 16 * 1024 * 1024;
-/// From this size of the copies on, the connects of a namespace are observed one at a time.
-const LARGE: usize = 64 * 1024;
-/// What a key of a Secret takes at least in a worker's file beside its name, in bytes.
-const PLACEHOLDER: usize = 32;
+/// The limit for all Secrets of one connect, because they are cached.
+const MAX_TOTAL_BYTES: usize = 4 * 1024 * 1024;
+/// The limit with each Secret counted once per connector that uses it, because each gets a copy.
+const MAX_COPIED_BYTES: usize = 16 * 1024 * 1024;
+/// Connects whose copies exceed this size are observed one at a time per namespace.
+const LARGE_BYTES: usize = 64 * 1024;
+/// The minimum overhead of a Secret key in a worker's config file, in addition to its name.
+const PLACEHOLDER_BYTES: usize = 32;
 
 /// The size of the Secrets of a connect, in bytes.
 #[derive(Default)]
@@ -51,19 +50,19 @@ impl Size {
         for (key, value) in data {
             self.values += value.len();
             self.copies += connectors * (key.len() + render::text::escaped_len(value) + OVERHEAD);
-            self.placeholders += connectors * (key.len() + PLACEHOLDER);
+            self.placeholders += connectors * (key.len() + PLACEHOLDER_BYTES);
         }
     }
 
     fn problem(&self) -> Option<String> {
-        let problem = if self.values > TOGETHER {
-            format!("hold more than {} MiB together", TOGETHER >> 20)
-        } else if self.placeholders > CONFIG_MAP {
+        let problem = if self.values > MAX_TOTAL_BYTES {
+            format!("hold more than {} MiB together", MAX_TOTAL_BYTES >> 20)
+        } else if self.placeholders > MAX_CONFIG_MAP_BYTES {
             "have more keys than the ConfigMap of the workers can list".to_owned()
-        } else if self.copies > COPIES {
+        } else if self.copies > MAX_COPIED_BYTES {
             format!(
                 "take more than {} MiB with a copy for each connector",
-                COPIES >> 20
+                MAX_COPIED_BYTES >> 20
             )
         } else {
             return None;
@@ -74,8 +73,7 @@ impl Size {
     }
 }
 
-/// Which keys the Secret with the certificates has. `None`: TLS is not asked for, or there is
-/// none.
+/// Returns the keys of the TLS Secret, or `None` if TLS is disabled or there is no Secret.
 pub(super) async fn tls_secret_keys(
     reader: &Reader,
     limits: &Limits,
@@ -94,9 +92,8 @@ pub(super) async fn tls_secret_keys(
     Ok(secret.map(|data| data.keys().cloned().collect()))
 }
 
-/// The Secrets that the enabled connectors name. `None`: there is none of the name. If they hold
-/// too much, the rest is not read, and `problems` has one more. The caller holds `permit` while it
-/// holds large ones.
+/// Reads the Secrets of the enabled connectors. Stops and adds to `problems` if they exceed a size
+/// limit. The caller must hold `permit` for as long as it holds large Secrets.
 pub(super) async fn connector_secrets(
     reader: &Reader,
     limits: &Limits,
@@ -131,7 +128,7 @@ pub(super) async fn connector_secrets(
             problems.push(problem);
             break;
         }
-        if size.copies > LARGE && permit.is_none() {
+        if size.copies > LARGE_BYTES && permit.is_none() {
             // Many connects may wait here, and none may hold a large Secret meanwhile.
             drop(secret);
             *permit = Some(limits.large_secrets.acquire(namespace).await);
@@ -142,8 +139,7 @@ pub(super) async fn connector_secrets(
     Ok(secrets)
 }
 
-/// The content of a Secret. The Secret is read again after a while, so that a change of it is
-/// seen.
+/// Returns the content of a Secret. The cache entry expires, so that changes are observed.
 async fn secret_data(
     reader: &Reader,
     limits: &Limits,
@@ -173,8 +169,7 @@ async fn secret_data(
     Ok(Some(data))
 }
 
-/// Adds the workers' own Secrets to the view, and gives the salted hash of what each is to
-/// hold.
+/// Adds the workers' Secrets to the view, and returns the salted hashes of their desired content.
 pub(super) async fn worker_secrets(
     reader: &Reader,
     connect: ObjectKey<'_>,
@@ -206,18 +201,17 @@ pub(super) async fn worker_secrets(
     Ok(hashes)
 }
 
-/// The workers that need no variables any more and whose Secret, which is `noted` as made,
-/// still holds some. Such Secrets are emptied: deleting them would need a right over every
-/// Secret.
+/// Returns the workers that no longer need variables, but whose `recorded` Secret still has some.
+/// Such Secrets are emptied, because deleting them needs permission to delete every Secret.
 pub(super) async fn emptied_secrets(
     reader: &Reader,
     connect: ObjectKey<'_>,
     files: &BTreeMap<u32, File>,
-    noted: &BTreeSet<Object>,
+    recorded: &BTreeSet<Object>,
     view: &mut ConnectView,
 ) -> Result<BTreeSet<u32>, ObserveError> {
     let (none, mut emptied) = (BTreeMap::new(), BTreeSet::new());
-    for object in noted {
+    for object in recorded {
         let Object::Secret(index) = *object else {
             continue;
         };
@@ -230,12 +224,12 @@ pub(super) async fn emptied_secrets(
         let Some(live) = worker_secret(reader, connect, index, &none).await? else {
             continue;
         };
-        let wanted = WorkerSecret {
+        let content = WorkerSecret {
             variables: BTreeMap::new(),
             salt: salt(&live),
         };
-        if secret_presence(Some(&live), Some(&wanted), connect.uid) == Presence::Drifted {
-            view.secrets.insert(index, wanted);
+        if secret_presence(Some(&live), Some(&content), connect.uid) == Presence::Drifted {
+            view.secrets.insert(index, content);
             view.live.insert(*object, live);
             emptied.insert(index);
         }
@@ -243,7 +237,7 @@ pub(super) async fn emptied_secrets(
     Ok(emptied)
 }
 
-/// A worker's Secret. One that was seen to be as wanted is not read again for a while.
+/// Reads a worker's Secret, and caches it if it has the desired content.
 pub(super) async fn worker_secret(
     reader: &Reader,
     connect: ObjectKey<'_>,
@@ -271,7 +265,7 @@ pub(super) async fn worker_secret(
     Ok(Some(live))
 }
 
-/// A Secret that holds what it should may still have the metadata of an earlier spec.
+/// Compares the content and then the metadata, which may still be that of an earlier spec.
 pub(super) fn compare_worker_secret(
     reader: &Reader,
     memory: &Memory,
@@ -279,25 +273,24 @@ pub(super) fn compare_worker_secret(
     index: u32,
     desired: &Value,
     live: Option<&Value>,
-    wanted: Option<&WorkerSecret>,
+    content: Option<&WorkerSecret>,
 ) -> Presence {
-    let presence = match secret_presence(live, wanted, connect.uid) {
+    let presence = match secret_presence(live, content, connect.uid) {
         Presence::Current => compare_object(memory, desired, live, connect.uid),
         other => other,
     };
     if presence != Presence::Current {
-        // It is about to be written, and what is remembered of it will be outdated.
+        // The Secret is about to be written, which makes the cache entry stale.
         reader.cache.remove(&worker_key(connect, index));
     }
     presence
 }
 
-/// What an observer remembers the Secret of a worker by.
+/// Returns the key of a worker's Secret in the read cache.
 fn worker_key(connect: ObjectKey<'_>, index: u32) -> Key {
     connect.cache_key(format!("variables of worker {index}"))
 }
 
-/// The content of a Secret.
 fn data(live: &Value) -> Option<SecretData> {
     let data = serde_json::from_value::<Secret>(live.clone()).ok()?.data?;
     Some(
@@ -307,9 +300,8 @@ fn data(live: &Value) -> Option<SecretData> {
     )
 }
 
-/// The values that the Secrets of connectors hold.
-/// What is shorter than four characters is hidden nowhere, or common words would be.
-pub(super) fn hidden(secrets: &Secrets) -> Vec<String> {
+/// Returns the values to redact. Skips those under four characters, which would match common words.
+pub(super) fn secret_values(secrets: &Secrets) -> Vec<String> {
     let data = secrets.values().flatten().flat_map(|data| data.values());
     let mut values: Vec<String> = data
         .filter_map(|value| std::str::from_utf8(value).ok())
@@ -321,9 +313,8 @@ pub(super) fn hidden(secrets: &Secrets) -> Vec<String> {
     values
 }
 
-/// Takes the values out of all that a worker says of itself, which goes into a status, Events and
-/// the log.
-pub(super) async fn hide(worker: &mut fsm::Worker, values: &[String]) {
+/// Redacts the values from a worker's output, which ends up in the status, Events and the log.
+pub(super) async fn redact_output(worker: &mut fsm::Worker, values: &[String]) {
     let mut texts: Vec<&mut String> = match &mut worker.answer {
         fsm::Answer::NotAsked => Vec::new(),
         fsm::Answer::Missing { why } => vec![why],
@@ -340,8 +331,8 @@ pub(super) async fn hide(worker: &mut fsm::Worker, values: &[String]) {
     }
 }
 
-/// Leaves out all that a worker says in words of its own.
-pub(super) fn silence(worker: &mut fsm::Worker) {
+/// Drops the connector errors and termination logs of a worker.
+pub(super) fn clear_output(worker: &mut fsm::Worker) {
     if let fsm::Answer::Reported(reports) = &mut worker.answer {
         for report in reports.values_mut() {
             report.last_error = None;
@@ -358,7 +349,7 @@ fn salt(live: &Value) -> Option<Vec<u8>> {
     data(live)?.remove(names::SALT_KEY)
 }
 
-/// Whether a worker's Secret holds these variables, a salt, and nothing else.
+/// Returns true if a worker's Secret holds these variables, a salt, and nothing else.
 fn holds(data: &SecretData, variables: &BTreeMap<String, String>) -> bool {
     data.len() == variables.len() + 1
         && data.contains_key(names::SALT_KEY)
@@ -367,14 +358,14 @@ fn holds(data: &SecretData, variables: &BTreeMap<String, String>) -> bool {
             .all(|(name, value)| data.get(name).map(Vec::as_slice) == Some(value.as_bytes()))
 }
 
-/// How it stands by what it holds, which is not rendered.
-fn secret_presence(live: Option<&Value>, wanted: Option<&WorkerSecret>, uid: &str) -> Presence {
-    let (Some(live), Some(wanted)) = (live, wanted) else {
+/// Compares a Secret by its content, which is not part of the rendered object.
+fn secret_presence(live: Option<&Value>, content: Option<&WorkerSecret>, uid: &str) -> Presence {
+    let (Some(live), Some(content)) = (live, content) else {
         return Presence::Missing;
     };
     match presence(&Value::Null, Some(live), uid) {
         Presence::Current | Presence::Drifted => {
-            if data(live).is_some_and(|data| holds(&data, &wanted.variables)) {
+            if data(live).is_some_and(|data| holds(&data, &content.variables)) {
                 Presence::Current
             } else {
                 Presence::Drifted

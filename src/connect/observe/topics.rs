@@ -1,4 +1,4 @@
-//! The topics that connectors need: which there are, and who is to make the others.
+//! Finds the topics that connectors need: existing, managed by a `RivvenTopic`, or missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
 
-/// The names of all topics, as the broker that leads tells them, or any that runs.
+/// Lists all topic names from the controller leader, or else from any running broker.
 pub(super) async fn list_topics(
     observer: &Observer,
     connect: &RivvenConnect,
@@ -38,57 +38,57 @@ pub(super) async fn list_topics(
     else {
         return Err("the cluster is not Ready".to_owned());
     };
-    let (home, name) = connect
+    let (cluster_ns, name) = connect
         .spec
         .cluster_ref
         .target(ObjectKey::of(connect).namespace);
     let cluster = ObjectKey {
-        namespace: home,
+        namespace: cluster_ns,
         name,
         uid,
     };
     let keys = read_auth_secret(observer, cluster).await.keys;
     view.broker = admin_broker(observer, cluster, *brokers, keys.as_ref()).await;
     view.token = keys.map(|keys| keys.token);
-    let Some((address, incarnation)) = &view.broker else {
+    let Some((address, container_id)) = &view.broker else {
         return Err("no broker runs".to_owned());
     };
-    if let Some(why) = canary::blocks_topic_changes(observer, home, name).await {
+    if let Some(why) = canary::blocks_topic_changes(observer, cluster_ns, name).await {
         return Err(why);
     }
     let listing = observer
         .brokers
-        .topics(address, incarnation, *replicates, view.token.as_ref())
+        .topics(address, container_id, *replicates, view.token.as_ref())
         .await;
     listing
         .map(|listing| listing.names())
         .map_err(|error| error.to_string())
 }
 
-/// The topics of this connect that a `RivvenTopic` is about, which is there to make them, and
-/// may; or that one may be about, where it cannot be read.
+/// Returns the topics of this connect that a permitted `RivvenTopic` manages, each with a message.
+/// If `RivvenTopic` objects cannot be read in some scope, every topic counts as managed.
 pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, String> {
-    let (home, cluster) = connect
+    let (cluster_ns, cluster) = connect
         .spec
         .cluster_ref
         .target(ObjectKey::of(connect).namespace);
-    let is_to_make = |(namespace, name): &(String, String)| {
+    let manages = |(namespace, name): &(String, String)| {
         let found = caches
             .topics
             .get(namespace, name)
             .and_then(|found| found.at_least_outline());
         let refers = found.is_some_and(|found| {
             found.metadata.deletion_timestamp.is_none()
-                && found.spec.cluster_ref.target(namespace) == (home, cluster)
+                && found.spec.cluster_ref.target(namespace) == (cluster_ns, cluster)
         });
-        refers && may_refer(caches, home, cluster, namespace)
+        refers && may_refer(caches, cluster_ns, cluster, namespace)
     };
-    let maker = |topic: &str| {
+    let manager = |topic: &str| {
         caches
             .topic_names
-            .of_topic(home, cluster, topic)
+            .of_topic(cluster_ns, cluster, topic)
             .into_iter()
-            .find(is_to_make)
+            .find(manages)
     };
     let sources = connect
         .spec
@@ -102,7 +102,7 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
         .iter()
         .filter(|sink| sink.enabled)
         .flat_map(|sink| &sink.topics);
-    let unread = unreadable_scopes::<RivvenTopic>(caches, home, cluster);
+    let unread = unreadable_scopes::<RivvenTopic>(caches, cluster_ns, cluster);
     let unread = unread.first().map(|scope| {
         format!(
             "a RivvenTopic in {} may be to make it: the operator cannot read it",
@@ -110,15 +110,15 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
         )
     });
     let promised = sources.chain(sinks).filter_map(|topic| {
-        let made = maker(topic).map(|(namespace, name)| {
+        let reason = manager(topic).map(|(namespace, name)| {
             format!("RivvenTopic {namespace}/{name} is to make it: see there")
         });
-        Some((topic.clone(), made.or_else(|| unread.clone())?))
+        Some((topic.clone(), reason.or_else(|| unread.clone())?))
     });
     promised.collect()
 }
 
-/// The rules for topics, as the spec and the cluster have them.
+/// Builds the rules for topic creation from the spec and the cluster.
 pub(super) fn rules<'a>(
     connect: &RivvenConnect,
     cluster: &Cluster,
@@ -149,9 +149,8 @@ pub(super) fn rules<'a>(
     }
 }
 
-/// The partitions and replicas that sources ask for. If two ask for the same topic, the last one
-/// counts.
-pub(super) fn asked(connect: &RivvenConnect) -> BTreeMap<String, Asked> {
+/// Returns the partitions and replicas that sources request. The last source of a topic wins.
+pub(super) fn requested_topics(connect: &RivvenConnect) -> BTreeMap<String, Asked> {
     let asked = |source: &SourceConnector| {
         let topic = source.topic_config.as_ref()?;
         let asked = Asked {
@@ -176,7 +175,7 @@ pub(super) fn check_name(topic: &str) -> Result<(), Cause> {
     })
 }
 
-/// The topics that a sink reads, by name: the worker takes a pattern for a name.
+/// Returns the topics of a sink with patterns expanded, because the worker takes them literally.
 pub(super) fn read_by(
     sink: &SinkConnector,
     rules: &TopicRules<'_>,
@@ -192,18 +191,18 @@ pub(super) fn read_by(
     )
 }
 
-/// The topics that these connectors need and that are not there.
+/// Returns the topics that the included connectors need and that do not exist.
 pub(super) fn missing_topics(
     connect: &RivvenConnect,
     rules: &TopicRules<'_>,
-    wanted: impl Fn(&Connector) -> bool,
+    include: impl Fn(&Connector) -> bool,
 ) -> Vec<NewTopic> {
     let spec = &connect.spec;
     let sources = spec
         .sources
         .iter()
-        .filter(|source| wanted(&source_id(source)));
-    let sinks = spec.sinks.iter().filter(|sink| wanted(&sink_id(sink)));
+        .filter(|source| include(&source_id(source)));
+    let sinks = spec.sinks.iter().filter(|sink| include(&sink_id(sink)));
     let read = sinks.flat_map(|sink| sink.topics.iter().filter(|topic| !topic.contains('*')));
     let missing: BTreeSet<NewTopic> = sources
         .map(|source| &source.topic)

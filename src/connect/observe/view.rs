@@ -1,4 +1,4 @@
-//! What the stages of a look at a connect add to.
+//! The view that the stages of observing a connect fill in.
 
 use std::collections::BTreeMap;
 
@@ -9,37 +9,35 @@ use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::broker::{BrokerAddress, Token};
 
-/// What was seen of a connect, and what the steps that may follow write.
+/// The observed state of a connect, and the data that its steps write.
 pub struct ConnectView {
-    /// What decisions are made from.
+    /// The input of the decision.
     pub observation: fsm::Observation,
-    /// The objects that are wanted.
+    /// The desired objects.
     pub desired: BTreeMap<Object, Value>,
     /// The objects that exist.
     pub live: BTreeMap<Object, Value>,
-    /// What the workers' Secrets are to hold.
+    /// The desired content of each worker's Secret.
     pub secrets: BTreeMap<u32, WorkerSecret>,
-    /// The broker that is asked, and which start of it: the controller's leader, where there is
-    /// one.
+    /// The address and container id of the broker to query: the controller leader, if there is one.
     pub broker: Option<(BrokerAddress, String)>,
-    /// Name of the cluster, by which its brokers have their node ids.
+    /// Name of the cluster, from which the node ids of its brokers are derived.
     pub cluster: String,
-    /// The token of the brokers' admin API, where the cluster replicates.
+    /// The token of the brokers' admin API, if the cluster replicates.
     pub token: Option<Token>,
     /// The topics that each sink reads.
     pub(super) reads: BTreeMap<Connector, Vec<String>>,
 }
 
-/// What a worker's Secret is to hold.
+/// The desired content of a worker's Secret.
 pub struct WorkerSecret {
-    /// The variables.
+    /// The environment variables.
     pub variables: BTreeMap<String, String>,
-    /// What their hash is salted with, if the Secret exists.
+    /// The salt for the hash of the variables, if the Secret exists.
     pub salt: Option<Vec<u8>>,
 }
 
-/// The enabled connectors of a spec.
-pub(super) fn enabled(connect: &RivvenConnect) -> impl Iterator<Item = Connector> {
+pub(super) fn enabled_connectors(connect: &RivvenConnect) -> impl Iterator<Item = Connector> {
     let sources = connect
         .spec
         .sources

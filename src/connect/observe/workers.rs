@@ -1,4 +1,4 @@
-//! The workers of a connect: their Deployments and pods, what each runs, and what it says.
+//! Observes the workers of a connect: their Deployments, Jobs, pods and health reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use kube::{Resource, ResourceExt};
 use rivven_fsm::connect::{self as fsm, Connector, Runs};
 use serde_json::Value;
 
-use super::secrets::silence;
+use super::secrets::clear_output;
 use super::view::source_id;
 use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
@@ -28,8 +28,7 @@ use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
-/// How many objects are read at once.
-const PAGE: u32 = 100;
+const PAGE_SIZE: u32 = 100;
 
 /// The workers that exist.
 #[derive(Default)]
@@ -42,15 +41,15 @@ pub(super) struct Existing {
 /// A Deployment or a Job.
 struct Deployed {
     facts: fsm::Deployment,
-    /// The hash of its template.
+    /// The hash of its pod template.
     template: Option<String>,
-    /// Of a Job: the hash of the source that it runs.
+    /// For a Job, the hash of the source that it runs.
     source: Option<String>,
-    /// The Job has ended well.
-    ended: bool,
+    /// Only a Job can succeed.
+    succeeded: bool,
 }
 
-fn is_of<K: Resource>(object: &K, connect: &str) -> bool {
+fn belongs_to<K: Resource>(object: &K, connect: &str) -> bool {
     object.labels().get(names::CONNECT).map(String::as_str) == Some(connect)
 }
 
@@ -59,7 +58,7 @@ fn index<K: Resource>(object: &K) -> Option<u32> {
 }
 
 impl Existing {
-    /// Those that the connect with this uid controls.
+    /// Collects the pods, and the Deployments and Jobs that the connect with this uid controls.
     fn of(
         uid: &str,
         deployments: impl IntoIterator<Item = Arc<Deployment>>,
@@ -87,14 +86,14 @@ impl Existing {
             let Some(index) = index(pod.as_ref()) else {
                 continue;
             };
-            // A pod that ended runs nothing, and stays until somebody takes it away.
+            // A terminated pod runs nothing, but remains until it is deleted.
             match pod
                 .status
                 .as_ref()
                 .and_then(|status| status.phase.as_deref())
             {
                 Some("Failed") => {}
-                // The Job tells a moment later.
+                // The status of the Job lags behind that of its pod.
                 Some("Succeeded") => {
                     if let Some(job) = existing
                         .deployments
@@ -102,7 +101,7 @@ impl Existing {
                         .filter(|_| fsm::is_job(index))
                         && controller(pod.as_ref()) == Some(job.facts.uid.as_str())
                     {
-                        job.ended = true;
+                        job.succeeded = true;
                     }
                 }
                 _ => existing.pods.entry(index).or_default().push(pod),
@@ -119,50 +118,50 @@ impl Existing {
             .collect()
     }
 
-    /// The controller has not acted on the last change of a Deployment: a pod of the template
-    /// before may still come.
+    /// Returns true if the Deployment controller has not observed the latest generation of a
+    /// Deployment, so that it may still create a pod from the previous template.
     pub(super) fn is_unsettled(&self) -> bool {
         self.deployments
             .values()
             .any(|deployed| !deployed.facts.observed)
     }
 
-    /// The sources that have done what the spec says of them now, each with the Job that tells.
+    /// Returns the sources that completed with their current spec, each with the index of its Job.
     pub(super) fn completed(&self, spec: &RivvenConnectSpec) -> BTreeMap<Connector, u32> {
-        let told_by = |source: &SourceConnector| {
+        let completed_by = |source: &SourceConnector| {
             let id = source_id(source);
-            let ran_it =
-                |job: &Deployed| job.ended && !job.facts.deleting && job.facts.runs.contains(&id);
-            let tells = |job: &Deployed| ran_it(job) && job.source == Some(source_hash(source));
-            let (index, _) = self.deployments.iter().find(|(_, job)| tells(job))?;
+            let ran_it = |job: &Deployed| {
+                job.succeeded && !job.facts.deleting && job.facts.runs.contains(&id)
+            };
+            let proves = |job: &Deployed| ran_it(job) && job.source == Some(source_hash(source));
+            let (index, _) = self.deployments.iter().find(|(_, job)| proves(job))?;
             Some((id, *index))
         };
         spec.sources
             .iter()
             .filter(|source| source.enabled)
-            .filter_map(told_by)
+            .filter_map(completed_by)
             .collect()
     }
 }
 
-/// The workers of a connect as the caches show them.
 pub(super) fn cached_workers(caches: &Caches, connect: ObjectKey<'_>) -> Existing {
     let namespace = connect.namespace;
     Existing::of(
         connect.uid,
         caches
             .deployments
-            .select(namespace, |found| is_of(found, connect.name)),
+            .select(namespace, |found| belongs_to(found, connect.name)),
         caches
             .jobs
-            .select(namespace, |found| is_of(found, connect.name)),
+            .select(namespace, |found| belongs_to(found, connect.name)),
         caches
             .pods
-            .select(namespace, |found| is_of(found, connect.name)),
+            .select(namespace, |found| belongs_to(found, connect.name)),
     )
 }
 
-/// The workers of a connect as the API server has them now.
+/// Lists the workers of a connect from the API server, bypassing the caches.
 pub(super) async fn live_workers(
     reader: &Reader,
     connect: ObjectKey<'_>,
@@ -181,8 +180,8 @@ async fn list_labelled<K: Namespaced + Lean>(
 ) -> Result<Vec<Arc<K>>, ObserveError> {
     let api = reader.api::<K>(connect.namespace);
     let label = format!("{}={}", names::CONNECT, connect.name);
-    // Anybody may have put the label on whatever there is in the namespace.
-    let mut params = ListParams::default().labels(&label).limit(PAGE);
+    // Paginated, because anybody can put the label on any number of objects in the namespace.
+    let mut params = ListParams::default().labels(&label).limit(PAGE_SIZE);
     let mut found = Vec::new();
     loop {
         let page = api.list(&params).await.map_err(ObserveError::reading(
@@ -201,7 +200,7 @@ async fn list_labelled<K: Namespaced + Lean>(
     }
 }
 
-/// The workers that are wanted or exist, each with what it says.
+/// Returns the desired and the existing workers, each with its health report.
 pub(super) async fn observe_workers(
     observer: &Observer,
     connect: &RivvenConnect,
@@ -218,7 +217,7 @@ pub(super) async fn observe_workers(
     let worker = |index: u32| async move {
         let pods = existing.pods.get(&index).map_or(&[][..], Vec::as_slice);
         let deployed = existing.deployments.get(&index);
-        let wanted = templates
+        let desired = templates
             .get(&index)
             .or_else(|| deployed?.template.as_ref());
         let mut worker = fsm::Worker {
@@ -226,7 +225,7 @@ pub(super) async fn observe_workers(
             deployment: deployed.map(|deployed| deployed.facts.clone()),
             pods: pods
                 .iter()
-                .map(|pod| worker_pod(pod, wanted.map(String::as_str)))
+                .map(|pod| worker_pod(pod, desired.map(String::as_str)))
                 .collect(),
             answer: fsm::Answer::NotAsked,
         };
@@ -237,7 +236,7 @@ pub(super) async fn observe_workers(
             worker.answer = query_worker(&observer.brokers, key, index, pod, health.port).await;
         }
         let is_awaited =
-            fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.ended);
+            fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.succeeded);
         if let Some(job) = worker
             .deployment
             .as_mut()
@@ -249,9 +248,9 @@ pub(super) async fn observe_workers(
         }
         if pods
             .iter()
-            .any(|pod| !tells_known_secrets(pod, templates.get(&index)))
+            .any(|pod| !can_redact(pod, templates.get(&index)))
         {
-            silence(&mut worker);
+            clear_output(&mut worker);
         }
         worker
     };
@@ -266,28 +265,28 @@ async fn query_worker(
     port: u16,
 ) -> fsm::Answer {
     let address = pod::address(pod, port);
-    let (Some(address), Some(incarnation)) = (address, pod::container_id(pod)) else {
+    let (Some(address), Some(container_id)) = (address, pod::container_id(pod)) else {
         return fsm::Answer::NotAsked;
     };
     brokers
-        .worker(&address, &names::worker(connect.name, index), incarnation)
+        .worker(&address, &names::worker(connect.name, index), container_id)
         .await
 }
 
-/// The connectors that each worker may be running, by all that is seen: the ledger, its Deployment,
-/// each of its pods.
-pub(super) fn may_run(existing: &Existing, ledger: Option<&Value>) -> Runs {
+/// Returns the connectors that each worker may be running, according to the placement annotation of
+/// the ConfigMap, the worker's Deployment or Job, and each of its pods.
+pub(super) fn may_run(existing: &Existing, config_map: Option<&Value>) -> Runs {
     let mut may = running(existing);
     for (index, pods) in &existing.pods {
         may.entry(*index)
             .or_default()
             .extend(pods.iter().flat_map(|pod| runs_of(pod.annotations())));
     }
-    let text = ledger.and_then(|map| map["metadata"]["annotations"][names::PLACEMENT].as_str());
-    let noted: BTreeMap<String, Vec<String>> = text
+    let text = config_map.and_then(|map| map["metadata"]["annotations"][names::PLACEMENT].as_str());
+    let recorded: BTreeMap<String, Vec<String>> = text
         .and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default();
-    for (index, connectors) in noted {
+    for (index, connectors) in recorded {
         if let Ok(index) = index.parse() {
             may.entry(index)
                 .or_default()
@@ -313,7 +312,7 @@ pub(super) fn runs_of(annotations: &BTreeMap<String, String>) -> BTreeSet<Connec
     text.split(',').filter_map(Connector::parse).collect()
 }
 
-/// The uid of whatever controls an object.
+/// Returns the uid of the controlling owner.
 fn controller<K: Resource>(object: &K) -> Option<&str> {
     let owner = object
         .owner_references()
@@ -339,7 +338,7 @@ fn deployed<K: Resource>(
         },
         template: annotations.and_then(|annotations| annotations.get(names::TEMPLATE).cloned()),
         source: object.annotations().get(names::SOURCE).cloned(),
-        ended: false,
+        succeeded: false,
     }
 }
 
@@ -360,33 +359,33 @@ fn deployment(found: &Deployment) -> Deployed {
     deployed
 }
 
-/// The template of a Job never changes, so no pod of another template can come.
+/// A Job always counts as observed, because its pod template is immutable.
 fn job(found: &Job) -> Deployed {
     let mut conditions = found
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
-    let ended =
+    let succeeded =
         conditions.any(|condition| condition.type_ == "Complete" && condition.status == "True");
     Deployed {
-        ended,
+        succeeded,
         ..deployed(found, found.spec.as_ref().map(|spec| &spec.template), true)
     }
 }
 
-/// Whether the secrets that a pod was given can be taken out of its words. That is so if it was
-/// given none, or those that were just read, which only the template that is `wanted` now proves.
-fn tells_known_secrets(pod: &Pod, wanted: Option<&String>) -> bool {
+/// Returns true if the secrets of a pod can be redacted from its output: it has none, or it has
+/// those that were just read, which only a match with the `desired` template hash proves.
+fn can_redact(pod: &Pod, desired: Option<&String>) -> bool {
     let of = |key| pod.annotations().get(key);
-    of(names::SECRETS).is_none() || (wanted.is_some() && of(names::TEMPLATE) == wanted)
+    of(names::SECRETS).is_none() || (desired.is_some() && of(names::TEMPLATE) == desired)
 }
 
-pub(super) fn worker_pod(pod: &Pod, wanted: Option<&str>) -> fsm::WorkerPod {
+pub(super) fn worker_pod(pod: &Pod, desired: Option<&str>) -> fsm::WorkerPod {
     fsm::WorkerPod {
         name: pod.name_any(),
         runs: runs_of(pod.annotations()),
-        current: wanted.is_some()
-            && pod.annotations().get(names::TEMPLATE).map(String::as_str) == wanted,
+        current: desired.is_some()
+            && pod.annotations().get(names::TEMPLATE).map(String::as_str) == desired,
         pod: pod::facts(pod),
     }
 }

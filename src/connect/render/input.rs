@@ -7,13 +7,13 @@ use rivven_fsm::connect::{Object, Runs};
 use crate::api::RivvenConnectSpec;
 use crate::k8s::metadata::hash;
 
-/// Where the file of a worker is mounted.
+/// The mount path of a worker's config file.
 pub(super) const CONFIG_DIR: &str = "/etc/rivven";
 
-/// Where the certificates are mounted.
+/// The mount path of the certificates.
 pub(super) const TLS_DIR: &str = "/etc/rivven-tls";
 
-/// What the objects are made of.
+/// The input for rendering the objects of a connect.
 pub struct Input<'a> {
     /// Name of the connect.
     pub name: &'a str,
@@ -23,34 +23,35 @@ pub struct Input<'a> {
     pub uid: &'a str,
     /// Its spec.
     pub spec: &'a RivvenConnectSpec,
-    /// Another value restarts every worker.
+    /// The restart annotation. Changing it restarts every worker.
     pub restarted_at: Option<&'a str>,
-    /// What each worker runs.
+    /// The connectors of each worker.
     pub runs: &'a Runs,
-    /// Its file.
+    /// The config file of each worker.
     pub files: &'a BTreeMap<u32, File>,
-    /// Workers whose Deployment cannot be told yet, as their Secret is not there.
+    /// The salted hash of each worker's variables, once its Secret exists. A worker that has
+    /// variables but no hash gets no Deployment or Job yet.
     pub secrets: &'a BTreeMap<u32, String>,
-    /// This Kubernetes has the kind `ServiceMonitor`.
+    /// A `ServiceMonitor` is requested, and its CRD is installed.
     pub monitors: bool,
-    /// Secrets of workers that need none any more, and hold something still.
+    /// The workers whose Secret is no longer needed and must be emptied.
     pub emptied: &'a BTreeSet<u32>,
-    /// Objects that are noted as made, beside those that are wanted.
+    /// The objects that stay recorded as created, in addition to the desired ones.
     pub noted: &'a BTreeSet<Object>,
 }
 
-/// The file of a worker, and the environment it takes values from.
+/// The config file of a worker, and the environment variables that it refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     /// Its text. It holds no secret.
     pub text: String,
-    /// The variables, as they must be pasted.
+    /// The variables, escaped for substitution into the text.
     pub variables: BTreeMap<String, String>,
 }
 
 impl File {
-    /// The key of the file in the ConfigMap. It tells the content: a pod keeps the file that it was
-    /// made with, whatever becomes of the ConfigMap while it runs or is started again.
+    /// Returns the key of the file in the ConfigMap. It includes a hash of the content, so a pod
+    /// keeps its original file when the ConfigMap changes, even across container restarts.
     pub fn key(&self, index: u32) -> String {
         format!("worker-{index}-{}.yaml", &hash(&[self.text.as_bytes()]))
     }

@@ -1,4 +1,4 @@
-//! The objects of a connect.
+//! Renders the objects of a connect.
 
 mod input;
 mod pod;
@@ -21,14 +21,14 @@ use crate::k8s::pod_spec;
 use crate::names;
 pub use input::{File, Input};
 
-/// What tells a source from what it was before its spec was changed. It is made of what users write
-/// alone: with another release of the operator, what has ended must not begin anew.
+/// Returns a hash that changes with the spec of a source. It covers only fields that users write,
+/// so that an operator upgrade does not run a completed source again.
 pub fn source_hash(source: &SourceConnector) -> String {
     hash(&[json!(source).to_string().as_bytes()])
 }
 
-/// The hash of a worker's variables. Salted, with what stands beside them in the Secret only: it is
-/// shown on pods, and a short secret could be guessed by it.
+/// Returns the hash of a worker's variables. It is visible on pods, where a short secret could be
+/// guessed from it, so it is salted with a value that is stored only in the Secret.
 pub fn secret_hash(salt: &[u8], variables: &BTreeMap<String, String>) -> String {
     let mut parts = vec![salt];
     parts.extend(
@@ -39,7 +39,7 @@ pub fn secret_hash(salt: &[u8], variables: &BTreeMap<String, String>) -> String 
     hash(&parts)
 }
 
-/// The files of the workers. `broker`: where the cluster is reached, as host and port.
+/// Renders the config files of the workers. `broker` is the bootstrap address as `host:port`.
 pub fn files(
     spec: &RivvenConnectSpec,
     broker: &str,
@@ -100,9 +100,9 @@ fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>
             ("ca_path", "ca.crt"),
         ];
         let mut tls = Map::from_iter([("enabled".to_owned(), json!(true))]);
-        let there = paths.into_iter().filter(|(_, key)| keys.contains(*key));
-        tls.extend(there.map(|(field, key)| (field.to_owned(), json!(format!("{TLS_DIR}/{key}")))));
-        // Else it takes the brokers' certificate for one of `localhost`.
+        let found = paths.into_iter().filter(|(_, key)| keys.contains(*key));
+        tls.extend(found.map(|(field, key)| (field.to_owned(), json!(format!("{TLS_DIR}/{key}")))));
+        // Otherwise the worker verifies the brokers' certificate against `localhost`.
         tls.insert(
             "server_name".to_owned(),
             json!(broker.rsplit_once(':').map_or(broker, |(host, _)| host)),
@@ -167,7 +167,7 @@ pub(crate) fn with_shared_objects(
     all
 }
 
-/// An object that no watch shows, as it is noted.
+/// Returns the entry for an object in the annotation that records unwatched objects.
 fn unwatched(object: Object) -> Option<String> {
     match object {
         Object::Secret(index) => Some(index.to_string()),
@@ -176,7 +176,7 @@ fn unwatched(object: Object) -> Option<String> {
     }
 }
 
-/// The objects that a connect's ConfigMap notes as made.
+/// Returns the unwatched objects that a connect's ConfigMap records as created.
 pub fn noted(config_map: &Value) -> BTreeSet<Object> {
     let text = config_map["metadata"]["annotations"][names::UNWATCHED]
         .as_str()
@@ -199,12 +199,12 @@ fn metadata(input: &Input<'_>, name: &str) -> Value {
     metadata::of(&owner, name, &names::connect_labels(input.name))
 }
 
-/// The files, and beside them the ledger of who may run what. Whoever gives a connector to a worker
-/// writes it here first, at the version that was looked at, so that two who saw different worlds
-/// cannot both give it away.
+/// Renders the config files and the placement annotation. An assignment of a connector is written
+/// here first, at the observed `resourceVersion`, so that two reconciles with different views
+/// cannot both assign it.
 fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
     let mut metadata = metadata(input, &names::connect_config(input.name));
-    let ledger: BTreeMap<String, Vec<String>> = input
+    let placement: BTreeMap<String, Vec<String>> = input
         .runs
         .iter()
         .map(|(index, runs)| {
@@ -214,7 +214,7 @@ fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
             )
         })
         .collect();
-    metadata["annotations"][names::PLACEMENT] = json!(json!(ledger).to_string());
+    metadata["annotations"][names::PLACEMENT] = json!(json!(placement).to_string());
     if !unwatched.is_empty() {
         let all: Vec<&str> = unwatched.iter().map(String::as_str).collect();
         metadata["annotations"][names::UNWATCHED] = json!(all.join(","));
@@ -227,7 +227,7 @@ fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": files })
 }
 
-/// Without the values: they are secret, and written beside what is hashed.
+/// Renders a Secret without its data, which is added on write to keep it out of the hash.
 fn secret(input: &Input<'_>, index: u32) -> Value {
     let metadata = metadata(input, &names::worker(input.name, index));
     json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" })
@@ -262,9 +262,8 @@ fn service_monitor(input: &Input<'_>) -> Value {
     )
 }
 
-/// The worker of a source that ends by itself. It is tried until it ends well, and then stays: it
-/// is what tells that the source has done its work. Its name is its own, so that no view of the
-/// past brings a second one.
+/// Renders the Job of a finite source. It is retried until it succeeds, and then kept as the record
+/// of completion. Its name is deterministic, so a stale cache cannot cause a second Job.
 fn job(input: &Input<'_>, index: u32, file: &File) -> Value {
     let mut metadata = metadata(input, &names::worker(input.name, index));
     metadata["labels"][names::WORKER] = json!(index.to_string());
@@ -282,14 +281,14 @@ fn job(input: &Input<'_>, index: u32, file: &File) -> Value {
         "metadata": metadata,
         "spec": {
             "backoffLimit": i32::MAX,
-            // A pod that is being stopped is replaced when it has stopped, and not before.
+            // A terminating pod is replaced only after it has stopped.
             "podReplacementPolicy": "Failed",
             "template": pod::template(input, index, file),
         },
     })
 }
 
-/// One worker. `Recreate`: a connector stops before it starts again with another configuration.
+/// Uses `Recreate`, so that a connector stops before it starts with another configuration.
 fn deployment(input: &Input<'_>, index: u32, file: &File) -> Value {
     let mut metadata = metadata(input, &names::worker(input.name, index));
     metadata["labels"][names::WORKER] = json!(index.to_string());

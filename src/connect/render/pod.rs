@@ -9,10 +9,10 @@ use crate::k8s::metadata::{self, hash};
 use crate::k8s::pod_spec;
 use crate::names;
 
-/// A worker is stopped by a signal that ends it at once; what it has not committed is read again.
+/// A worker exits immediately on SIGTERM. Records that it has not committed are consumed again.
 const GRACE_SECONDS: u32 = 10;
 
-/// The template of a worker's Deployment, with a hash of itself by which its pods are known.
+/// Renders a worker's pod template, annotated with its own hash to identify up-to-date pods.
 pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
     let spec = input.spec;
     let inherited = &spec.inherited_metadata;
@@ -55,7 +55,7 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
     let mut pod = json!({
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
-        // The worker ignores SIGTERM as process 1, and only then (observed on 0.0.22).
+        // The worker ignores SIGTERM only if it is PID 1 (observed on 0.0.22).
         "shareProcessNamespace": true,
         "terminationGracePeriodSeconds": GRACE_SECONDS,
         "securityContext": pod_spec::security_context(&spec.security_context),
@@ -138,7 +138,7 @@ fn container(input: &Input<'_>, index: u32, file: &File) -> Value {
         container["ports"] = ports.into_iter().map(port).collect();
     }
     if spec.settings.health.enabled {
-        // `/health` and `/ready` answer 503 for ever (observed on 0.0.22).
+        // `/health` and `/ready` always return 503 (observed on 0.0.22).
         let live = json!({ "path": "/live", "port": "health" });
         container["startupProbe"] = json!({ "httpGet": live, "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 60 });
         container["livenessProbe"] = json!({ "httpGet": live, "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 3 });

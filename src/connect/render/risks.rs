@@ -1,4 +1,4 @@
-//! Risks of connectors that run anyway.
+//! Finds risks in a spec that cause a warning but do not stop a connector.
 
 use serde_json::Value;
 
@@ -7,11 +7,9 @@ use crate::api::RivvenConnectSpec;
 use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::broker::without_secrets;
 
-/// How many fields a message names.
-const MOST_NAMED: usize = 10;
+const MAX_REPORTED_FIELDS: usize = 10;
 
-/// The fields that contain credentials, without their values. Those of disabled connectors can be
-/// read as well.
+/// Names the fields that contain credentials. Disabled connectors expose theirs too.
 pub(crate) fn credentials(spec: &RivvenConnectSpec) -> Vec<String> {
     let mut found = Vec::new();
     for source in &spec.sources {
@@ -33,7 +31,8 @@ pub(crate) fn credentials(spec: &RivvenConnectSpec) -> Vec<String> {
     found
 }
 
-/// The sinks with which the released worker loses records. A mirror has it under another registry.
+/// Names the sinks for which the released worker loses records. Ignores the registry of the image,
+/// because it may be a mirror.
 pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
     let name = spec
         .image
@@ -77,12 +76,12 @@ pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
 
 fn find<'a>(path: &mut Vec<&'a str>, value: &'a Value, found: &mut Vec<String>) {
     let report = |path: &[&str], found: &mut Vec<String>| {
-        if found.len() < MOST_NAMED {
+        if found.len() < MAX_REPORTED_FIELDS {
             found.push(format!("{} contains a credential", path.join(".")));
         }
     };
     match value {
-        // A URL with a login.
+        // A URL with credentials.
         Value::String(text) if without_secrets(text, &[]) != *text => report(path, found),
         Value::Array(items) => items.iter().for_each(|item| find(path, item, found)),
         Value::Object(fields) => {

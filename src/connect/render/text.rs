@@ -1,10 +1,9 @@
-//! The worker's file, as text that survives what the worker does to it.
+//! Serializes the worker's config file so that it survives environment substitution.
 //!
-//! The released worker pastes the environment into the file before it parses it: every `${NAME}`
-//! and `${NAME:-default}`, wherever it stands, is replaced by the raw value. So every string is
-//! written in double quotes with nothing but plain ASCII letters, digits and signs, and with each
-//! `$` as `\x24`: only the placeholders that are meant are found. And a value that goes into the
-//! environment is written the same way, without the quotes, which stand in the file.
+//! Before parsing, the released worker replaces every `${NAME}` and `${NAME:-default}` anywhere in
+//! the file with the raw value. So every string is double-quoted printable ASCII with `$` written
+//! as `\x24`, and only intended placeholders match. Values of environment variables are escaped in
+//! the same way, but their quotes are in the file.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,16 +13,16 @@ use serde_json::Value;
 /// A value of the worker's file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node {
-    /// As it stands.
+    /// A literal value.
     Plain(Value),
     /// Taken from the environment: a string, or a number if `bare`.
     Variable {
         /// Name of the variable.
         name: String,
-        /// Without quotes around it.
+        /// The placeholder is not quoted.
         bare: bool,
     },
-    /// By key.
+    /// A mapping.
     Map(BTreeMap<String, Node>),
 }
 
@@ -49,7 +48,7 @@ impl Node {
         })
     }
 
-    /// Puts a value at a path; what is no map on the way is replaced.
+    /// Sets the value at a path, replacing any node on the path that is not a map.
     pub fn put(&mut self, path: &[&str], value: Self) {
         let Some((first, rest)) = path.split_first() else {
             *self = value;
@@ -65,7 +64,7 @@ impl Node {
         }
     }
 
-    /// Lays another map over this one, key by key.
+    /// Merges `over` into this node recursively. Its values take precedence.
     pub fn overlay(&mut self, over: Self) {
         match (self, over) {
             (Self::Map(map), Self::Map(over)) => {
@@ -81,7 +80,7 @@ impl Node {
     }
 }
 
-/// The text of a file.
+/// Serializes a config file.
 pub fn file(node: &Node) -> String {
     let mut out = String::new();
     write(node, 0, &mut out);
@@ -89,7 +88,7 @@ pub fn file(node: &Node) -> String {
     out
 }
 
-/// A string as it stands between double quotes in YAML.
+/// Escapes a string for a double-quoted YAML scalar.
 pub fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -107,7 +106,7 @@ pub fn escaped(text: &str) -> String {
     out
 }
 
-/// About how long [`escaped`] makes a value.
+/// Estimates the length of a value after [`escaped`].
 pub(crate) fn escaped_len(value: &[u8]) -> usize {
     let is_plain = |byte: &&u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'$' | b'"' | b'\\');
     4 * value.len() - 3 * value.iter().filter(is_plain).count()

@@ -1,5 +1,4 @@
-//! A connector of a spec as the worker takes it: the worker's name for it, its keys, and its
-//! secrets as variables.
+//! Translates a connector's spec into worker configuration, with secrets as environment variables.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +11,22 @@ use crate::api::RivvenConnectSpec;
 use crate::api::common::release;
 use crate::api::connectors::{SinkConnector, SnapshotMode, SourceConnector, StartOffset, Table};
 
-/// What a Secret holds, by key.
+/// The data of a Secret, by key.
 pub type SecretData = BTreeMap<String, Vec<u8>>;
 
-/// What a connector is to the worker.
+/// The worker configuration of a connector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Translated {
     /// Its entry under `sources` or `sinks`.
     pub entry: Node,
-    /// The environment that the entry takes values from, as it must be pasted.
+    /// The environment variables that the entry refers to, escaped for substitution.
     pub variables: BTreeMap<String, String>,
-    /// It ends by itself, and its worker with it: on one with others it would take them down, and
-    /// begin anew with them.
+    /// The connector is finite, and its worker exits with it. On a shared worker it would stop the
+    /// other connectors, and run again when they restart.
     pub ends: bool,
 }
 
-/// What the released worker has, built with everything (0.0.22).
+/// The connectors of the released worker (0.0.22), built with all features.
 const SOURCES: &[&str] = &[
     "datagen",
     "http",
@@ -61,15 +60,13 @@ const SINKS: &[&str] = &[
     "sqs",
     "stdout",
 ];
-/// The image of the released worker: another one may have connectors of its own.
+/// The image of the released worker. Other images may have additional connectors.
 pub const RELEASED_IMAGE: &str = "ghcr.io/hupe1980/rivven-connect";
-/// The last release that is known not to be able to: to follow PostgreSQL, and to speak TLS.
-const LAST_LOOKED_AT: semver::Version = semver::Version::new(0, 0, 22);
-/// Keys that the worker takes as numbers.
-const NUMBERS: &[&str] = &["port", "server_id"];
-/// The longest name of a key in a Secret.
-const KEY_LIMIT: usize = 253;
-/// How the names of credentials end, in lower case and without separators.
+/// The latest release that is known to fail at PostgreSQL CDC and at TLS.
+const LAST_TESTED: semver::Version = semver::Version::new(0, 0, 22);
+const NUMERIC_KEYS: &[&str] = &["port", "server_id"];
+const MAX_SECRET_KEY_LEN: usize = 253;
+/// The suffixes of credential keys, in lower case and without separators.
 const CREDENTIALS: [&str; 14] = [
     "password",
     "passwd",
@@ -86,7 +83,7 @@ const CREDENTIALS: [&str; 14] = [
     "authorization",
     "cookie",
 ];
-/// Placeholders of a topic's pattern.
+/// The placeholders that `topicRouting` allows.
 const PLACEHOLDERS: &[&str] = &["database", "schema", "table"];
 
 fn refusal(message: impl Into<String>) -> Cause {
@@ -96,20 +93,20 @@ fn refusal(message: impl Into<String>) -> Cause {
     }
 }
 
-fn not_yet(message: impl Into<String>) -> Cause {
+fn not_supported(message: impl Into<String>) -> Cause {
     Cause {
         reason: Reason::NotSupportedByOperator,
         message: message.into(),
     }
 }
 
-/// A source as the worker takes it.
+/// Translates a source into worker configuration.
 pub fn source(
     source: &SourceConnector,
     image: &str,
     secret: Option<&SecretData>,
 ) -> Result<Translated, Cause> {
-    known(&source.connector, SOURCES, image)?;
+    check_known(&source.connector, SOURCES, image)?;
     let id = Connector {
         role: Role::Source,
         name: source.name.clone(),
@@ -122,7 +119,7 @@ pub fn source(
                 "topicRouting: the worker routes the records of postgres-cdc and mysql-cdc only; take it out",
             ));
         }
-        routing(pattern)?;
+        check_routing(pattern)?;
         typed.insert("topic_routing".to_owned(), json!(pattern));
     }
     let in_cdc = source
@@ -159,10 +156,10 @@ pub fn source(
                 other => other.split('.').collect(),
             },
         )?;
-    let ends = ends_by_itself(source, &config);
+    let ends = is_finite(source, &config);
     required(&config, source_needs(&source.connector))?;
     if source.connector == "postgres-cdc" {
-        whole(&config)?;
+        check_postgres(&config)?;
     }
     let topic_config = source
         .topic_config
@@ -180,21 +177,20 @@ pub fn source(
     })
 }
 
-/// A sink as the worker takes it, reading `topics`.
+/// Translates a sink that reads `topics` into worker configuration.
 pub fn sink(
     sink: &SinkConnector,
     image: &str,
     topics: &[String],
     secret: Option<&SecretData>,
 ) -> Result<Translated, Cause> {
-    // Its own `http` posts a batch without headers or retries; what the documents describe is its
-    // webhook.
+    // The worker's `http` sink has no headers or retries. The documented one is `http-webhook`.
     let connector = if sink.connector == "http" {
         "http-webhook"
     } else {
         sink.connector.as_str()
     };
-    known(connector, SINKS, image)?;
+    check_known(connector, SINKS, image)?;
     let id = Connector {
         role: Role::Sink,
         name: sink.name.clone(),
@@ -220,7 +216,7 @@ pub fn sink(
         StartOffset::Latest => "latest",
         StartOffset::Earliest => "earliest",
         StartOffset::Timestamp => {
-            return Err(not_yet(
+            return Err(not_supported(
                 "startOffset: timestamp needs a time, for which there is no field; set earliest or latest",
             ));
         }
@@ -230,8 +226,7 @@ pub fn sink(
         "topics": topics,
         "consumer_group": sink.consumer_group,
         "start_offset": start,
-        // The worker commits only when the number of records so far happens to be a multiple of
-        // this.
+        // The worker commits only when its record count happens to be a multiple of this.
         "offset_commit_interval": 1,
     })
     .into();
@@ -254,7 +249,7 @@ pub fn sink(
     })
 }
 
-/// A tag or a digest does not make it another worker.
+/// Returns true for the released image, with any tag or digest.
 fn is_released(image: &str) -> bool {
     let name = image.split('@').next().unwrap_or_default();
     name == RELEASED_IMAGE
@@ -263,24 +258,23 @@ fn is_released(image: &str) -> bool {
             .is_some_and(|tag| tag.starts_with(':'))
 }
 
-/// Refuses what the released worker goes down with, with every other connector on it, and what it
-/// leaves out in silence. All of it was observed on 0.0.22.
+/// Refuses settings that crash the released worker with all its connectors, or that it silently
+/// ignores. All were observed on 0.0.22.
 pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Result<(), Cause> {
     if !is_released(image) || is_newer(image, version) {
         return Ok(());
     }
     match source.connector.as_str() {
-        // It takes the string by which it has just connected for a URL, and its end ends the
-        // process.
+        // The worker parses its connection string as a URL, and the failure ends the process.
         "postgres-cdc" => Err(refusal(
             "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would go down, with every connector on it; set image to a worker of yours that can, or take the source out",
         )),
-        "mysql-cdc" => mysql(source),
+        "mysql-cdc" => check_mysql(source),
         _ => Ok(()),
     }
 }
 
-fn mysql(source: &SourceConnector) -> Result<(), Cause> {
+fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
     let cdc = source.mysql_cdc.as_ref();
     let free = |key: &str| source.config.contains_key(key);
     let tables = !source.tables.is_empty() || cdc.is_some_and(|cdc| !cdc.tables.is_empty());
@@ -303,28 +297,28 @@ fn mysql(source: &SourceConnector) -> Result<(), Cause> {
     ];
     lacks
         .into_iter()
-        .find(|(asked, _)| *asked)
+        .find(|(is_set, _)| *is_set)
         .map_or(Ok(()), |(_, message)| Err(refusal(message)))
 }
 
-/// What the worker cannot do at all: one more reason to run nothing of the spec.
+/// Returns the settings that the worker does not support. Any of them blocks the whole spec.
 pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
     if !spec.tls.enabled || !is_released(&spec.image) || is_newer(&spec.image, &spec.version) {
         return Vec::new();
     }
-    // It panics for want of a crypto provider, and ends with code 0 (observed on 0.0.22).
+    // The worker has no crypto provider, so it panics and exits with code 0 (observed on 0.0.22).
     vec![
         "tls: the released worker (0.0.22) goes down at its first TLS connection; set image to a worker of yours that can, or take tls out".to_owned(),
     ]
 }
 
-/// Whether the worker is of a release after the last that was looked at.
+/// Returns true if the worker's release is newer than the last tested one.
 pub(super) fn is_newer(image: &str, version: &str) -> bool {
     let version = semver::Version::parse(release(image, version).trim_start_matches('v'));
-    version.is_ok_and(|version| version > LAST_LOOKED_AT)
+    version.is_ok_and(|version| version > LAST_TESTED)
 }
 
-fn known(connector: &str, all: &[&str], image: &str) -> Result<(), Cause> {
+fn check_known(connector: &str, all: &[&str], image: &str) -> Result<(), Cause> {
     if is_released(image) && !all.contains(&connector) {
         return Err(refusal(format!(
             "connector: the worker has no {connector}; it has {}. An image of your own may have others",
@@ -334,8 +328,8 @@ fn known(connector: &str, all: &[&str], image: &str) -> Result<(), Cause> {
     Ok(())
 }
 
-/// Tables by name. What the worker would leave out in silence is refused: a mask that is ignored
-/// shows what it hides.
+/// Returns the table names. Refuses options that the worker silently ignores, because an ignored
+/// column mask exposes data.
 fn table_names(tables: &[Table]) -> Result<Vec<String>, Cause> {
     let mut names = Vec::new();
     for table in tables {
@@ -344,7 +338,7 @@ fn table_names(tables: &[Table]) -> Result<Vec<String>, Cause> {
             (!table.columns.is_empty(), "columns"),
             (table.topic.is_some(), "topic"),
         ];
-        if let Some((_, field)) = lacks.into_iter().find(|(asked, _)| *asked) {
+        if let Some((_, field)) = lacks.into_iter().find(|(is_set, _)| *is_set) {
             return Err(refusal(format!(
                 "tables: the worker has no {field} for a table ({}); take it out{}",
                 table.table,
@@ -435,7 +429,7 @@ fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(
         set("batch_size", json!(http.batch_size));
     }
     if let Some(s3) = &sink.s3 {
-        for (field, value, takes) in [
+        for (field, value, allowed) in [
             (
                 "format",
                 &s3.format,
@@ -450,11 +444,11 @@ fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(
         ] {
             if let Some(value) = value
                 .as_ref()
-                .filter(|value| !takes.contains(&value.as_str()))
+                .filter(|value| !allowed.contains(&value.as_str()))
             {
                 return Err(refusal(format!(
                     "s3.{field}: the worker has no {value}; set one of {}",
-                    takes.join(", ")
+                    allowed.join(", ")
                 )));
             }
             set(field, json!(value));
@@ -472,8 +466,7 @@ fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(
     Ok(())
 }
 
-/// Typed fields, the free configuration over them, and each key of the Secret over both, as a
-/// variable.
+/// Merges, in rising precedence, typed fields, free-form `config` and Secret keys (as variables).
 fn config<'a>(
     id: &Connector,
     typed: Value,
@@ -491,14 +484,14 @@ fn config<'a>(
             )));
         };
         let path = path(key);
-        let bare = path.last().is_some_and(|last| NUMBERS.contains(last));
+        let bare = path.last().is_some_and(|last| NUMERIC_KEYS.contains(last));
         if bare && value.parse::<u32>().is_err() {
             return Err(refusal(format!(
                 "configSecretRef: the value of {key} is no number"
             )));
         }
         let name = variable(id, key);
-        if name.len() > KEY_LIMIT {
+        if name.len() > MAX_SECRET_KEY_LEN {
             return Err(refusal(format!(
                 "configSecretRef: the key {key} is too long for a variable of the worker"
             )));
@@ -515,9 +508,8 @@ fn config<'a>(
     Ok((config, variables))
 }
 
-/// The variable of a key of a connector's Secret. Letters and digits stay, the rest is told by its
-/// code, so that no two connectors or keys share one: an underscore is followed by another, by two
-/// digits of a code, or by `KEY_`.
+/// Returns the variable name for a key of a connector's Secret. Names cannot collide: letters and
+/// digits are kept, and an underscore is followed by another, by a byte in hex, or by `KEY_`.
 pub fn variable(id: &Connector, key: &str) -> String {
     let plain = |text: &str| -> String {
         text.bytes()
@@ -536,7 +528,7 @@ pub fn variable(id: &Connector, key: &str) -> String {
     )
 }
 
-fn ends_by_itself(source: &SourceConnector, config: &Node) -> bool {
+fn is_finite(source: &SourceConnector, config: &Node) -> bool {
     let set = |path: &[&str]| match config.at(path) {
         Some(Node::Plain(value)) => value.clone(),
         _ => Value::Null,
@@ -593,19 +585,18 @@ fn required(config: &Node, keys: &[&str]) -> Result<(), Cause> {
     )))
 }
 
-/// A wrong value of `postgres-cdc` ends the whole worker, and every connector on it, at its start
-/// (observed on 0.0.22).
-fn whole(config: &Node) -> Result<(), Cause> {
+/// An invalid value crashes the worker and all its connectors at startup (observed on 0.0.22).
+fn check_postgres(config: &Node) -> Result<(), Cause> {
     type Rule<'a> = (&'a str, &'a dyn Fn(&Value) -> bool, &'a str);
-    let text = |value: &Value, most: usize| {
+    let text = |value: &Value, max: usize| {
         value
             .as_str()
-            .is_some_and(|t| !t.is_empty() && t.chars().count() <= most)
+            .is_some_and(|t| !t.is_empty() && t.chars().count() <= max)
     };
-    let number = |value: &Value, most: u64| {
+    let number = |value: &Value, max: u64| {
         value
             .as_u64()
-            .is_some_and(|number| (1..=most).contains(&number))
+            .is_some_and(|number| (1..=max).contains(&number))
     };
     let texts = |value: &Value| {
         value
@@ -649,10 +640,10 @@ fn whole(config: &Node) -> Result<(), Cause> {
         ("drop_slot_on_stop", &Value::is_boolean, "true or false"),
         ("topic_routing", &Value::is_string, "a text"),
     ];
-    for (key, holds, what) in rules {
+    for (key, is_valid, what) in rules {
         let wrong = match config.at(&[key]) {
             None | Some(Node::Variable { .. }) => false,
-            Some(Node::Plain(value)) => !holds(value),
+            Some(Node::Plain(value)) => !is_valid(value),
             Some(Node::Map(_)) => true,
         };
         if wrong {
@@ -660,12 +651,12 @@ fn whole(config: &Node) -> Result<(), Cause> {
         }
     }
     match config.at(&["topic_routing"]) {
-        Some(Node::Plain(Value::String(pattern))) => routing(pattern),
+        Some(Node::Plain(Value::String(pattern))) => check_routing(pattern),
         _ => Ok(()),
     }
 }
 
-fn routing(pattern: &str) -> Result<(), Cause> {
+fn check_routing(pattern: &str) -> Result<(), Cause> {
     let wrong = |what: &str| Err(refusal(format!("topicRouting: {pattern:?} {what}")));
     let mut rest = pattern;
     while let Some(at) = rest.find(['{', '}']) {

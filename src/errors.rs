@@ -1,9 +1,8 @@
-//! Errors in words for a person.
+//! Human-readable error messages.
 
 use std::error::Error;
 
-/// What went wrong: the API server's own words, or the root of the error. What is around a root
-/// says only that something failed.
+/// Returns the API server's message, or else the root cause. Wrapping errors add no information.
 pub fn cause(error: &(dyn Error + 'static)) -> String {
     let mut root = error;
     loop {
@@ -15,14 +14,14 @@ pub fn cause(error: &(dyn Error + 'static)) -> String {
         let Some(source) = root.source() else { break };
         root = source;
     }
-    let words = root.to_string();
-    match words.split_once(" (os error") {
-        Some((words, _)) => words.to_lowercase(),
-        None => words,
+    let message = root.to_string();
+    match message.split_once(" (os error") {
+        Some((message, _)) => message.to_lowercase(),
+        None => message,
     }
 }
 
-/// The same for an error of kube, in a box or not.
+/// Returns the [`cause`] of a kube error, which may be boxed.
 pub fn in_words(error: &kube::Error) -> String {
     cause(error)
 }
@@ -34,13 +33,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_root_is_told_and_not_what_is_around_it() {
+    fn cause_is_the_root_error_without_wrappers() {
         // ECONNREFUSED
         let refused =
             kube::Error::Service(io::Error::other(io::Error::from_raw_os_error(111)).into());
         assert_eq!(cause(&refused), "connection refused");
         let forbidden = kube::core::Status::failure("pods is forbidden", "Forbidden").boxed();
-        let around = kube::runtime::watcher::Error::WatchFailed(kube::Error::Api(forbidden));
-        assert_eq!(cause(&around), "pods is forbidden");
+        let wrapped = kube::runtime::watcher::Error::WatchFailed(kube::Error::Api(forbidden));
+        assert_eq!(cause(&wrapped), "pods is forbidden");
     }
 }

@@ -1,4 +1,4 @@
-//! The operator's process: `main` wires its parts together and holds nothing else.
+//! The operator's entry point, which only wires its parts together.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,22 +23,20 @@ use rivven_operator::process::untouched::untouched;
 use rivven_operator::process::{client, logging, panics, probe, server};
 use tracing::{error, info};
 
-/// The caches of thousands of objects come and go in small pieces. With the C library's allocator
-/// half as much again stays resident.
+/// The caches churn through small allocations. With libc's allocator, 50% more stays resident.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(panic = "abort")]
 compile_error!("panics must unwind, or one object could stop the operator for all others");
 
-/// Where a pod reads its namespace.
-const NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
+const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    // Two threads: the work is waiting, and memory at rest is what users notice.
+    // Two threads suffice because the work is I/O-bound, and they keep idle memory low.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -46,7 +44,7 @@ fn main() -> ExitCode {
     let outcome = match (runtime, cli.command) {
         (Err(error), _) => Err(error.into()),
         (Ok(_), Some(Command::Crd)) => print_crds(),
-        (Ok(runtime), Some(Command::Probe(args))) => runtime.block_on(ask(args)),
+        (Ok(runtime), Some(Command::Probe(args))) => runtime.block_on(run_probe(args)),
         (Ok(runtime), Some(Command::Exchange(args))) => runtime.block_on(exchange(args)),
         (Ok(runtime), None) => runtime.block_on(run(cli.run)),
     };
@@ -66,7 +64,7 @@ fn print_crds() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn ask(args: ProbeArgs) -> Result<(), Failure> {
+async fn run_probe(args: ProbeArgs) -> Result<(), Failure> {
     Ok(probe::probe(
         args.url,
         std::time::Duration::from_secs(args.timeout_seconds),
@@ -102,16 +100,16 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     info!(version = env!("CARGO_PKG_VERSION"), health = %args.health_addr, metrics = %args.metrics_addr, "started");
 
     let config = Config::infer().await?;
-    // The authority of the Kubernetes cluster signs the certificates of its kubelets, too.
-    let authorities = config.root_cert.clone().unwrap_or_default();
+    // The cluster CA also signs the kubelets' certificates.
+    let ca_certs = config.root_cert.clone().unwrap_or_default();
     let client = client::connect(config, client::SILENCE)?;
-    api_is_there(&client).await?;
+    check_crds(&client).await?;
     let kubelets = match args.volume_figures_account.as_str() {
         "" => None,
         account => Some(Kubelets::new(
             client.clone(),
             (&args.lease_namespace, account),
-            authorities,
+            ca_certs,
         )?),
     };
     if !args.leader_election {
@@ -122,16 +120,15 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     }
     let store = KubeLease::new(client.clone(), &args.lease_namespace, &args.lease_name);
     let (elector, leadership) = Elector::new(store, leader::identity(), Timing::default());
-    let (looking, namespaces) = (client.clone(), scopes(&args));
+    let (reader, namespaces) = (client.clone(), scopes(&args));
     let elector = elector
         .with_heartbeat(health.register("leader election", Timing::default().lease * 4))
-        .at_once_if(move || untouched(looking.clone(), namespaces.clone()).boxed());
+        .at_once_if(move || untouched(reader.clone(), namespaces.clone()).boxed());
     tokio::spawn(leadership.clone().show(metrics.clone()));
     let (done, released) = shutdown::pair();
     let election =
         tokio::spawn(async move { elector.run(async move { released.requested().await }).await });
-    // A standby is ready: it is there to take over, and a rollout of the operator must not wait for
-    // the old one.
+    // A standby is ready, so that a rollout of the operator does not wait for the old leader.
     health.set_ready(true);
     tokio::select! {
         () = stop.requested() => {}
@@ -152,8 +149,8 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails early, and says what to do, where the custom resources are not installed.
-async fn api_is_there(client: &Client) -> Result<(), Failure> {
+/// Fails early, with instructions, if the CRDs are not installed.
+async fn check_crds(client: &Client) -> Result<(), Failure> {
     match client.list_api_group_resources("rivven.io/v1alpha1").await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 404 => {
@@ -187,7 +184,7 @@ async fn operate(
         BrokerAccess::Auto if in_a_pod => Access::Direct,
         BrokerAccess::Auto | BrokerAccess::PortForward => Access::PortForward(client.clone()),
     };
-    let counted = metrics.clone();
+    let recorder = metrics.clone();
     let brokers = Brokers::with_resync(
         access,
         Arc::new(move |operation, outcome, took| {
@@ -197,7 +194,7 @@ async fn operate(
                 "unreachable" => CallOutcome::Unavailable,
                 _ => CallOutcome::Refused,
             };
-            counted.broker_call(operation, outcome, took);
+            recorder.broker_call(operation, outcome, took);
         }),
         args.resync(),
     );
@@ -207,13 +204,13 @@ async fn operate(
         let (client, domain, resync) = (client.clone(), args.cluster_domain.clone(), args.resync());
         let allowed = args.allowed.clone();
         let image = Some(args.backup_image.clone()).filter(|image| !image.is_empty());
-        let home = std::fs::read_to_string(NAMESPACE).ok();
+        let namespace = std::fs::read_to_string(NAMESPACE_FILE).ok();
         move |caches| {
             let observer = Observer::new(client, caches, brokers, domain)
                 .with_kubelets(kubelets)
                 .with_allowed(allowed)
                 .with_backup_image(image.as_deref())
-                .with_namespace(home.as_deref().map(str::trim));
+                .with_namespace(namespace.as_deref().map(str::trim));
             Context::new(observer, executor, metrics, resync)
                 .injecting_panics(std::env::var_os("RIVVEN_TEST_PANICS").is_some())
         }

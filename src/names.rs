@@ -2,68 +2,66 @@
 
 use std::collections::BTreeMap;
 
-/// What the operator's own labels and annotations begin with.
+/// Prefix of the operator's labels and annotations.
 pub const PREFIX: &str = "rivven.io/";
 /// Label: the cluster an object belongs to.
 pub const CLUSTER: &str = "rivven.io/cluster";
-/// Label on claims and on the StatefulSet: the uid of the cluster, which proves whose they are.
+/// Label on claims and on the StatefulSet: the uid of the cluster, which proves ownership.
 pub const CLUSTER_UID: &str = "rivven.io/cluster-uid";
 /// Label and value by which watches find the operator's objects.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "rivven-operator");
-/// Label and value of the operator's own pods, by which brokers let them in.
+/// Label and value of the operator's pods, which the brokers' network policy admits.
 pub const OPERATOR: (&str, &str) = ("rivven.io/operator", "true");
 /// Annotation of the StatefulSet: the spec that is in force, as JSON.
 pub const ACCEPTED_SPEC: &str = "rivven.io/accepted-spec";
-/// Annotation of the StatefulSet: the last spec that every broker ran well on, as JSON.
+/// Annotation of the StatefulSet: the last spec with which all brokers were healthy, as JSON.
 pub const PROVEN_SPEC: &str = "rivven.io/proven-spec";
 /// Annotation of the StatefulSet: which template's rollout was halted, and why, as JSON.
 pub const HALTED: &str = "rivven.io/halted";
-/// Annotation of a cluster: another value restarts every broker, in order.
+/// Annotation of a cluster: changing its value triggers a rolling restart.
 pub const RESTARTED_AT: &str = "rivven.io/restarted-at";
-/// Annotation of a pod that asks for its restart, in order.
+/// Annotation of a pod: requests an orderly restart of its broker.
 pub const RESTART: &str = "rivven.io/restart";
-/// Annotation of a cluster: the version that may be taken although it is older or skips a minor
-/// release.
+/// Annotation of a cluster: a version to accept even if it is older or skips a minor release.
 pub const FORCE_VERSION: &str = "rivven.io/force-version";
-/// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod beside [`RESTART`]: this
-/// restart ignores maintenance windows.
+/// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod that has [`RESTART`]:
+/// this restart ignores maintenance windows.
 pub const RESTART_NOW: &str = "rivven.io/restart-now";
 /// Annotation of a cluster: the image that the broker may get without a check.
 pub(crate) const SKIP_IMAGE_CHECK: &str = "rivven.io/skip-image-check";
-/// Annotation of a cluster: what its canary topic shows, as JSON.
+/// Annotation of a cluster: the state of its canary topic, as JSON.
 pub(crate) const CANARY: &str = "rivven.io/canary";
 /// Annotation of the StatefulSet: the version before an upgrade, until a container of the new one
 /// has started, as JSON.
 pub(crate) const UPGRADE_FROM: &str = "rivven.io/upgrade-from";
-/// Annotation of a claim: the size in bytes that the operator asked for last.
+/// Annotation of a claim: the size in bytes that the operator last requested.
 pub const ASKED: &str = "rivven.io/asked-bytes";
-/// Annotation of a claim: when the operator asked for that.
+/// Annotation of a claim: the time of that request.
 pub const ASKED_AT: &str = "rivven.io/asked-at";
-/// Annotation of a claim: how large, in bytes, the volumes of the cluster were to become when one
-/// was too full.
+/// Annotation of a claim: the target size in bytes when the cluster's volumes were auto-expanded.
 pub const GROWS_TO: &str = "rivven.io/grows-to-bytes";
 /// Finalizer of every kind.
 pub const FINALIZER: &str = "rivven.io/finalizer";
-/// Annotation of a cluster: its own uid, once its brokers were one cluster.
+/// Annotation of a cluster: its own uid, set once its brokers have formed a cluster.
 pub const FORMED: &str = "rivven.io/formed";
-/// Annotation of a cluster: which replicas are on the move.
+/// Annotation of a cluster: the replica reassignments in progress.
 pub const MOVES: &str = "rivven.io/moves";
-/// Annotation of a claim: since when its broker, which is to leave, has held no replica.
+/// Annotation of a claim: the time since which its departing broker has held no replica.
 pub const EMPTY_SINCE: &str = "rivven.io/empty-since";
-/// Annotation of a claim: for which backup the volume was made, until all of that is on it.
+/// Annotation of a claim: the backup that it was created for, until the restore completes.
 pub const RESTORING: &str = "rivven.io/restoring";
-/// Annotation of a cluster that lets it take over the volumes of one that is gone.
+/// Annotation of a cluster: allows it to adopt the volumes of a deleted cluster.
 pub const ADOPT_VOLUMES: &str = "rivven.io/adopt-volumes";
-/// Annotation of a topic: the uid of the cluster on which this object made or adopted its topic.
+/// Annotation of a topic: the uid of the cluster on which this object created or adopted its topic.
 pub const TOPIC_MARK: &str = "rivven.io/topic-cluster-uid";
-/// Annotation of a topic: when its broker made it, in milliseconds since 1970 by the broker's
-/// clock. What it holds from before is another topic's.
+/// Annotation of a topic: its creation time in Unix milliseconds, by the broker's clock. Older
+/// records belong to a previous topic.
 pub const TOPIC_MADE_AT: &str = "rivven.io/topic-made-at";
-/// Annotation of a cluster whose client port is open to no other namespace that its spec does not
-/// name. Of one that was made before that was so, clients may be anywhere.
+/// Annotation of a cluster: its client port admits other namespaces only if the spec lists them.
+/// Older clusters lack it and may have clients anywhere.
 pub const CLIENTS: &str = "rivven.io/clients";
-/// Annotations of custom resources that must outlive whatever becomes of their metadata, which is
-/// their users': the status has a copy (`observe::memory`).
+/// Annotations of custom resources that must survive when users replace the metadata. The status
+/// keeps a copy (`k8s::remembered`).
 pub const REMEMBERED: [&str; 8] = [
     CLIENTS,
     FORMED,
@@ -74,27 +72,24 @@ pub const REMEMBERED: [&str; 8] = [
     TOPIC_MARK,
     TOPIC_MADE_AT,
 ];
-/// Annotation of a topic that lets it take over a topic it did not make.
+/// Annotation of a topic: allows it to adopt a topic that it did not create.
 pub const ADOPT_TOPIC: &str = "rivven.io/adopt";
-/// Annotation of a cluster: the only topics, separated by commas, that objects of other namespaces may
-/// take over.
+/// Annotation of a cluster: the only topics that other namespaces may adopt, comma-separated.
 pub const ADOPTABLE_TOPICS: &str = "rivven.io/adoptable-topics";
-/// Annotation of an object: which of its annotations are the spec's. One that is taken out there is
-/// taken off here.
+/// Annotation of an object: its annotations from the spec, so that removed ones can be pruned.
 pub const ANNOTATIONS: &str = "rivven.io/annotations";
-/// Annotation of an object: the same for its labels.
+/// Annotation of an object: its labels from the spec, so that removed ones can be pruned.
 pub const LABELS: &str = "rivven.io/labels";
-/// Annotation of a broker's pod: the hash of the rules of who may do what that it was started with.
+/// Annotation of a broker's pod: the hash of the RBAC rules that it was started with.
 pub const RULES: &str = "rivven.io/rules-hash";
-/// Annotation of a broker's pod: up to which record of its write-ahead log everything is in the
-/// segments.
+/// Annotation of a broker's pod: the LSN up to which its write-ahead log is in the segments.
 pub const REPLAYED: &str = "rivven.io/replayed-lsn";
-/// Annotation of a broker's pod: the hash of the file of users that it was started with.
+/// Annotation of a broker's pod: the hash of the users file that it was started with.
 pub const USERS: &str = "rivven.io/users-hash";
 /// Key of a Secret with users: the file that brokers read.
 pub const USERS_KEY: &str = "users.yaml";
-/// Keys of the operator's own login, in that Secret and in `rivven-{name}-auth`: as in a Secret of
-/// type `kubernetes.io/basic-auth`.
+/// Key of the operator's username in the users Secret and in `rivven-{name}-auth`, named as in
+/// `kubernetes.io/basic-auth`.
 pub const USERNAME_KEY: &str = "username";
 /// See [`USERNAME_KEY`].
 pub const PASSWORD_KEY: &str = "password";
@@ -102,11 +97,11 @@ pub const PASSWORD_KEY: &str = "password";
 pub const ACLS_KEY: &str = "acls.yaml";
 /// Key of the admin token in Secret `rivven-{name}-auth`.
 pub const TOKEN_KEY: &str = "token";
-/// Annotation of the brokers' pods: which certificate they were started with.
+/// Annotation of a broker's pod: the hash of the certificate that it was started with.
 pub const CERTIFICATE_HASH: &str = "rivven.io/certificate-hash";
-/// Key in the ConfigMap: the certificate that brokers show, without its key.
+/// Key in the ConfigMap: the brokers' certificate, without the private key.
 pub const CERTIFICATE_KEY: &str = "tls.crt";
-/// Key in the ConfigMap: whom brokers believe.
+/// Key in the ConfigMap: the CA certificates that brokers trust.
 pub const AUTHORITIES_KEY: &str = "ca.crt";
 /// Label of every namespace: its name.
 pub const NAMESPACE: &str = "kubernetes.io/metadata.name";
@@ -121,26 +116,24 @@ pub const CONNECT: &str = "rivven.io/connect";
 pub const WORKER: &str = "rivven.io/worker";
 /// Annotation of a worker's pod: which connectors it runs.
 pub const CONNECTORS: &str = "rivven.io/connectors";
-/// Annotation of a worker's pod: hash of the template that it was made from. Annotation of an
-/// object that makes pods: hash of their template as it was desired when the object was last
-/// written.
+/// Annotation of a worker's pod: the hash of its template. Annotation of a workload: the hash of
+/// the desired pod template at the last write.
 pub const TEMPLATE: &str = "rivven.io/template";
-/// Annotation of an object that makes pods: which labels and annotations of their template are the
-/// spec's.
+/// Annotation of a workload: the labels and annotations that its pod template has from the spec.
 pub const POD_METADATA: &str = "rivven.io/pod-metadata";
 /// Annotation of a worker's pod: salted hash of the secrets that it takes from the environment.
 pub const SECRETS: &str = "rivven.io/secrets";
 /// Annotation of a connect's ConfigMap, the ledger: which worker may run which connectors, as JSON.
 pub const PLACEMENT: &str = "rivven.io/placement";
-/// Annotation of the ConfigMap of a cluster or a connect: which of the other objects that no watch
-/// shows were made. So they are found when they are not wanted any more.
+/// Annotation of the ConfigMap of a cluster or a connect: the unwatched objects that were created,
+/// so that they can be deleted when they are no longer desired.
 pub const UNWATCHED: &str = "rivven.io/unwatched";
-/// Annotation of the ConfigMap of a cluster: what others wrote on the StatefulSet, from when it is to
-/// be replaced until it has been, as JSON.
+/// Annotation of a cluster's ConfigMap: third-party changes to the StatefulSet, kept as JSON while
+/// it is recreated.
 pub const REPLACED: &str = "rivven.io/replaced";
-/// Annotation of a worker's Job: hash of what the spec said of its source.
+/// Annotation of a worker's Job: the hash of its source's spec.
 pub const SOURCE: &str = "rivven.io/source";
-/// Key of a worker's Secret that is no variable: what the hash of the variables is salted with.
+/// Key in a worker's Secret: the salt for the hash of the variables. Not a variable itself.
 pub const SALT_KEY: &str = "salt";
 
 /// Annotation of a Service: its `loadBalancerSourceRanges` come from the spec. Ranges that somebody
@@ -149,15 +142,15 @@ pub(crate) const SOURCE_RANGES: &str = "rivven.io/source-ranges";
 
 /// Label: the backup an object belongs to.
 pub const BACKUP: &str = "rivven.io/backup";
-/// Annotation of a backup: what became of the last one that succeeded, as JSON.
+/// Annotation of a backup: the result of the last successful run, as JSON.
 pub const LAST_BACKUP: &str = "rivven.io/last-backup";
 /// Annotation of a backup: the protected restore points that may expire, separated by commas.
 pub(crate) const CONFIRM_LOSS: &str = "rivven.io/confirm-loss";
 /// Label: the restore an object belongs to.
 pub const RESTORE: &str = "rivven.io/restore";
-/// Annotation of a restore: what was done, as JSON.
+/// Annotation of a restore: its result, as JSON.
 pub const LAST_RESTORE: &str = "rivven.io/last-restore";
-/// Annotation of a backup's CronJob: since when it has had its schedule.
+/// Annotation of a backup's CronJob: the time at which its schedule was set.
 pub const SINCE: &str = "rivven.io/since";
 
 /// Client protocol.
@@ -166,12 +159,12 @@ pub const CLIENT_PORT: u16 = 9292;
 pub const CLUSTER_PORT: u16 = 9393;
 /// Health, metrics and admin over HTTP.
 pub const API_PORT: u16 = 9090;
-/// How far a backup or a restore is, over HTTP.
+/// Progress of a backup or a restore, over HTTP.
 pub const PROGRESS_PORT: u16 = 9191;
 /// The tunnel of an Istio ambient mesh.
 pub const ISTIO_TUNNEL_PORT: u16 = 15008;
 
-/// StatefulSet, and the stem of every name.
+/// StatefulSet, and the prefix of the cluster's other names.
 pub fn stateful_set(cluster: &str) -> String {
     format!("rivven-{cluster}")
 }
@@ -215,13 +208,12 @@ pub fn client_service(cluster: &str) -> String {
     stateful_set(cluster)
 }
 
-/// Service of a broker for clients from outside. With the longest name of a cluster and two digits
-/// it has 59 of the 63 characters that the name of a Service may have.
+/// External Service of a broker. Takes at most 59 of the 63 characters of a Service name.
 pub fn external_service(cluster: &str, ordinal: u32) -> String {
     format!("{}-ext", pod(cluster, ordinal))
 }
 
-/// The ordinal of the broker that such a Service is of.
+/// Returns the ordinal of a broker from the name of its external Service.
 pub fn external_ordinal(cluster: &str, service: &str) -> Option<u32> {
     ordinal(cluster, service.strip_suffix("-ext")?)
 }
@@ -241,7 +233,7 @@ pub fn disruption_budget(cluster: &str) -> String {
     format!("rivven-{cluster}-pdb")
 }
 
-/// What Prometheus finds the brokers by.
+/// `ServiceMonitor` of the brokers.
 pub fn service_monitor(cluster: &str) -> String {
     stateful_set(cluster)
 }
@@ -261,12 +253,12 @@ pub fn auth_secret(cluster: &str) -> String {
     format!("rivven-{cluster}-auth")
 }
 
-/// The file of users in a Secret, as its hash is found by.
+/// Lookup key for the hash of the users file in a Secret.
 pub fn users_file(secret: &str) -> String {
     format!("{secret}/{USERS_KEY}")
 }
 
-/// Certificate that is asked of cert-manager.
+/// Certificate that is requested from cert-manager.
 pub fn certificate(cluster: &str) -> String {
     stateful_set(cluster)
 }
@@ -276,8 +268,7 @@ pub fn certificate_secret(cluster: &str) -> String {
     format!("rivven-{cluster}-tls")
 }
 
-/// Whether the operator makes a watched object of this name for a cluster. A cluster has at most 99
-/// brokers.
+/// Returns true if `object` names a watched object of the cluster, which has at most 99 brokers.
 pub fn is_of_cluster(cluster: &str, object: &str) -> bool {
     let external = external_ordinal(cluster, object)
         .is_some_and(|nth| nth < 99 && external_service(cluster, nth) == object);
@@ -303,19 +294,18 @@ pub fn host(cluster: &str, namespace: &str, ordinal: u32, domain: &str) -> Strin
     )
 }
 
-/// A host as it is dialled: the full name of a Service or pod ends with a dot, so that no resolver
-/// looks for it in other domains when it is missing for a moment. Their owner might answer, and
-/// would be told the brokers' token.
+/// Appends a dot to the FQDN of a Service or pod. Otherwise a resolver would try its search domains
+/// while the name is briefly missing, and their owner could receive the brokers' token.
 pub fn dialled(host: &str) -> String {
-    let is_full = host.contains(".svc.") && !host.ends_with('.');
-    if is_full {
+    let is_fqdn = host.contains(".svc.") && !host.ends_with('.');
+    if is_fqdn {
         format!("{host}.")
     } else {
         host.to_owned()
     }
 }
 
-/// Where the other brokers reach the HTTP API of a broker.
+/// URL at which the other brokers reach the HTTP API of a broker.
 pub fn api_url(cluster: &str, namespace: &str, ordinal: u32, domain: &str, tls: bool) -> String {
     let scheme = if tls { "https" } else { "http" };
     format!(
@@ -324,17 +314,16 @@ pub fn api_url(cluster: &str, namespace: &str, ordinal: u32, domain: &str, tls: 
     )
 }
 
-/// The broker of the cluster that is reached at a URL, if any.
+/// Returns the ordinal of the cluster's broker that has this API URL, if any.
 pub fn ordinal_at(cluster: &str, namespace: &str, url: &str, domain: &str) -> Option<u32> {
     let (scheme, rest) = url.split_once("://")?;
     let found = ordinal(cluster, rest.split(['.', ':']).next()?)?;
     (api_url(cluster, namespace, found, domain, scheme == "https") == url).then_some(found)
 }
 
-/// What selects pods: the program, whose it is, and its part.
-fn select(program: &str, instance: &str, component: &str) -> BTreeMap<String, String> {
+fn select(app: &str, instance: &str, component: &str) -> BTreeMap<String, String> {
     [
-        ("app.kubernetes.io/name", program),
+        ("app.kubernetes.io/name", app),
         ("app.kubernetes.io/instance", instance),
         ("app.kubernetes.io/component", component),
     ]
@@ -343,7 +332,7 @@ fn select(program: &str, instance: &str, component: &str) -> BTreeMap<String, St
     .collect()
 }
 
-/// The labels of an object that the operator makes: what selects pods, and whose it is.
+/// Adds the managed-by and owner labels to a selector.
 fn owned(
     mut selector: BTreeMap<String, String>,
     key: &str,
@@ -354,7 +343,7 @@ fn owned(
     selector
 }
 
-/// What selects the brokers of a cluster.
+/// Pod selector for the brokers of a cluster.
 pub fn selector(cluster: &str) -> BTreeMap<String, String> {
     select("rivven", cluster, "broker")
 }
@@ -373,7 +362,7 @@ pub fn restore_labels(cluster: &str) -> BTreeMap<String, String> {
     )
 }
 
-/// Labels of the Job that checks an image, and of its pod. No Service or disruption budget selects them.
+/// Labels of the image check Job and its pod. No Service or disruption budget selects them.
 pub(crate) fn image_check_labels(cluster: &str) -> BTreeMap<String, String> {
     owned(
         select("rivven-image-check", cluster, "image-check"),
@@ -382,7 +371,7 @@ pub(crate) fn image_check_labels(cluster: &str) -> BTreeMap<String, String> {
     )
 }
 
-/// The stem of the names of a connect, its Service, its `ServiceMonitor` and its first worker.
+/// Service, `ServiceMonitor` and first worker of a connect, and the prefix of its other names.
 pub fn connect(connect: &str) -> String {
     format!("rivven-connect-{connect}")
 }
@@ -396,7 +385,7 @@ pub fn worker(connect: &str, index: u32) -> String {
     }
 }
 
-/// Whether this is the name of a worker of the connect.
+/// Returns true if `name` names a worker of the connect.
 pub fn is_worker(connect: &str, name: &str) -> bool {
     let rest = name.strip_prefix(&self::connect(connect));
     rest.is_some_and(|rest| {
@@ -407,7 +396,7 @@ pub fn is_worker(connect: &str, name: &str) -> bool {
     })
 }
 
-/// Whether the operator makes a watched object of this name for a connect.
+/// Returns true if `object` names a watched object of the connect.
 pub fn is_of_connect(connect: &str, object: &str) -> bool {
     let nth = object
         .strip_prefix(&self::connect(connect))
@@ -417,12 +406,12 @@ pub fn is_of_connect(connect: &str, object: &str) -> bool {
         || nth.is_some_and(|nth| nth > 0 && worker(connect, nth) == object)
 }
 
-/// The workers' files.
+/// ConfigMap with the workers' configuration files.
 pub fn connect_config(connect: &str) -> String {
     format!("rivven-connect-{connect}-config")
 }
 
-/// What selects the workers of a connect.
+/// Pod selector for the workers of a connect.
 pub fn connect_selector(connect: &str) -> BTreeMap<String, String> {
     select("rivven-connect", connect, "worker")
 }
@@ -432,7 +421,7 @@ pub fn connect_labels(connect: &str) -> BTreeMap<String, String> {
     owned(connect_selector(connect), CONNECT, connect)
 }
 
-/// CronJob of a backup, and the Job of its first one.
+/// CronJob of a backup, and the Job of its first run.
 pub fn backup(backup: &str) -> String {
     format!("rivven-backup-{backup}")
 }
@@ -461,7 +450,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_full_names_are_dialled_with_a_dot_at_the_end() {
+    fn only_fqdn_gets_a_trailing_dot() {
         assert_eq!(
             dialled(&host("x", "ns", 0, "example.org")),
             "rivven-x-0.rivven-x-headless.ns.svc.example.org."

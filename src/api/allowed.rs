@@ -1,5 +1,5 @@
-//! What this installation of the operator lets specs ask for. Admission policies see the operator
-//! as the creator of its objects, and not who wrote the spec.
+//! The features that this installation allows in specs. Admission policies see the operator as the
+//! creator of its objects, not the author of the spec.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use super::common::reference;
 use super::connect::RivvenConnectSpec;
 use super::metadata::InheritedMetadata;
 
-/// The values `allowed` of the operator's chart. What is not said is allowed.
+/// The `allowed` values of the operator's chart. Anything omitted is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a switch of its own")]
@@ -25,7 +25,7 @@ pub struct Allowed {
     pub issuers: bool,
     /// `ServiceMonitors` of the Prometheus operator.
     pub service_monitors: bool,
-    /// Images of brokers and workers. A `*` at the end stands for whatever follows, here and below.
+    /// Images of brokers and workers. A trailing `*` matches any suffix, here and below.
     pub images: Vec<String>,
     /// Names of annotations that a spec puts on objects.
     pub annotations: Vec<String>,
@@ -57,7 +57,7 @@ impl FromStr for Allowed {
 }
 
 impl Allowed {
-    /// Whether an object may be there. One that was made before it was forbidden goes.
+    /// Returns true if the object is allowed. An existing one is deleted once it is forbidden.
     pub const fn has(&self, object: Object) -> bool {
         match object {
             Object::Ingress => self.ingress,
@@ -68,14 +68,14 @@ impl Allowed {
         }
     }
 
-    /// What the spec of a cluster asks for in vain.
+    /// Returns a message for each disallowed setting of a RivvenCluster.
     pub fn refused_of_cluster(&self, spec: &RivvenClusterSpec) -> Vec<String> {
-        let (ingress, outside) = (spec.ingress.as_ref(), spec.external_access.as_ref());
+        let (ingress, external) = (spec.ingress.as_ref(), spec.external_access.as_ref());
         let (issuer, monitor) = (spec.tls.issuer_ref.is_some(), spec.metrics.service_monitor);
         let switches = [
             (ingress.is_some(), self.ingress, "ingress", "ingress"),
             (
-                outside.is_some(),
+                external.is_some(),
                 self.external_access,
                 "externalAccess",
                 "externalAccess",
@@ -88,8 +88,10 @@ impl Allowed {
                 "serviceMonitors",
             ),
         ];
-        let switched_off = switches.into_iter().filter(|(is, may, ..)| *is && !may);
-        let mut refused: Vec<String> = switched_off
+        let disabled = switches
+            .into_iter()
+            .filter(|(used, allowed, ..)| *used && !allowed);
+        let mut refused: Vec<String> = disabled
             .map(|(.., field, value)| refusal(field, value))
             .collect();
         refused.extend(self.refused_of_pods(
@@ -109,7 +111,7 @@ impl Allowed {
             ),
             (
                 "externalAccess.annotations",
-                outside.map(|outside| &outside.annotations),
+                external.map(|external| &external.annotations),
             ),
         ];
         refused.extend(
@@ -120,7 +122,7 @@ impl Allowed {
         refused
     }
 
-    /// What the spec of a connect asks for in vain.
+    /// Returns a message for each disallowed setting of a RivvenConnect.
     pub fn refused_of_connect(&self, spec: &RivvenConnectSpec) -> Vec<String> {
         let mut refused = self.refused_of_pods(
             &spec.image,
@@ -205,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_off_is_refused_with_the_value_that_turns_it_on() {
+    fn disallowed_field_is_rejected_and_names_the_chart_value() {
         let shared = r#"{"ingress": false, "externalAccess": false, "issuers": false, "serviceMonitors": false, "images": ["r.example/rivven/*"], "annotations": ["team"], "priorityClasses": []}"#;
         let shared: Allowed = shared.parse().unwrap();
         let spec = json!({
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_not_known_is_no_permission() {
+    fn unknown_key_in_allowed_is_rejected() {
         assert_eq!("{}".parse(), Ok(Allowed::default()));
         assert!(r#"{"ingres": false}"#.parse::<Allowed>().is_err());
     }

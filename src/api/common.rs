@@ -1,4 +1,4 @@
-//! What the kinds share.
+//! Types and helpers that all kinds share.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rivven_fsm::Phase as FsmPhase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A value for the serde and schema defaults of a field.
+/// Defines the functions that provide the serde and schema defaults of fields.
 macro_rules! defaults {
     ($($name:ident: $type:ty = $value:expr;)+) => { $(pub(crate) fn $name() -> $type { $value.into() })+ };
 }
@@ -41,8 +41,7 @@ pub fn reference(image: &str, version: &str) -> String {
     }
 }
 
-/// The version that runs: a tag of the image that names a release wins over `version`. Any other
-/// tag, or a digest, says nothing, and `version` is what its user says of it.
+/// Returns the effective version: the image's tag if it names a release, otherwise `version`.
 pub fn release<'a>(image: &'a str, version: &'a str) -> &'a str {
     let name = image
         .split('@')
@@ -201,8 +200,8 @@ mod tests {
     use super::release;
 
     #[test]
-    fn a_tag_that_names_a_version_is_the_one_that_runs() {
-        for (image, runs) in [
+    fn semver_image_tag_overrides_version() {
+        for (image, expected) in [
             ("rivven", "latest"),
             ("localhost:5000/rivven", "latest"),
             ("acme/rivven:0.4.0", "0.4.0"),
@@ -211,7 +210,7 @@ mod tests {
             ("acme/rivven:0.4.0-alpine", "latest"),
             ("acme/rivven@sha256:ab", "latest"),
         ] {
-            assert_eq!(release(image, "latest"), runs, "{image}");
+            assert_eq!(release(image, "latest"), expected, "{image}");
         }
     }
 }

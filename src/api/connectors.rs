@@ -126,7 +126,7 @@ pub struct SinkConnector {
     pub http_sink: Option<HttpSink>,
 }
 
-/// An object of any content, kept as it is.
+/// Returns the schema of an object that preserves unknown fields.
 fn free_form(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }

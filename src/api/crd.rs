@@ -1,4 +1,4 @@
-//! The CRDs as YAML. The files in `deploy/` and `charts/` are these, generated and checked.
+//! The CRDs as YAML. The copies in `deploy/` and `charts/` are generated from these and checked.
 
 use std::collections::BTreeMap;
 
@@ -29,17 +29,16 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
             .as_mut()
             .and_then(|schema| schema.open_api_v3_schema.as_mut())
         {
-            bound(schema);
-            unseen(schema);
+            add_bounds(schema);
+            default_status(schema);
         }
     }
     crds
 }
 
-/// Has an object that the operator has not looked at yet say so: tools compare `observedGeneration`
-/// with the object's generation, and take one without status for finished. The API server drops the
-/// status of a new object, and fills this in whenever it reads an object without one.
-fn unseen(schema: &mut JSONSchemaProps) {
+/// Defaults `observedGeneration` to -1, because tools treat an object without a status as
+/// reconciled. The API server drops the status on create, and applies this default on reads.
+fn default_status(schema: &mut JSONSchemaProps) {
     if let Some(status) = schema
         .properties
         .as_mut()
@@ -49,17 +48,17 @@ fn unseen(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// Says in bounds what a format only hints at: the API server takes any number for an `int32`, and
-/// what it takes must be readable.
-fn bound(schema: &mut JSONSchemaProps) {
-    // The largest number that every JSON reader reads alike.
-    let most = 9_007_199_254_740_991.0;
+/// Adds the bounds of each integer format. The API server accepts any number for an `int32`, and
+/// the operator must be able to deserialize everything that it accepts.
+fn add_bounds(schema: &mut JSONSchemaProps) {
+    // The largest integer that every JSON parser represents exactly.
+    let max = 9_007_199_254_740_991.0;
     let bounds = match schema.format.as_deref() {
         Some("int32") => Some((f64::from(i32::MIN), f64::from(i32::MAX))),
         Some("uint16") => Some((0.0, f64::from(u16::MAX))),
         Some("uint32") => Some((0.0, f64::from(u32::MAX))),
-        Some("int64") => Some((-most, most)),
-        Some("uint64") => Some((0.0, most)),
+        Some("int64") => Some((-max, max)),
+        Some("uint64") => Some((0.0, max)),
         _ => None,
     };
     if let Some((minimum, maximum)) = bounds {
@@ -70,12 +69,12 @@ fn bound(schema: &mut JSONSchemaProps) {
         .properties
         .iter_mut()
         .flat_map(BTreeMap::values_mut)
-        .for_each(bound);
+        .for_each(add_bounds);
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut schema.items {
-        bound(items);
+        add_bounds(items);
     }
     if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut schema.additional_properties {
-        bound(values);
+        add_bounds(values);
     }
 }
 

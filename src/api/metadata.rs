@@ -1,4 +1,4 @@
-//! Labels and annotations that a spec has objects carry, and Kubernetes' rules for them.
+//! The labels and annotations that objects inherit from a spec, and their validation.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names;
 
-/// The other labels that are its own: Services, budgets and watches select by them.
+/// The reserved labels outside `rivven.io/`. Services, PDBs and watches select by them.
 const OWN_LABELS: [&str; 4] = [
     "app.kubernetes.io/name",
     "app.kubernetes.io/instance",
@@ -34,7 +34,7 @@ pub struct InheritedMetadata {
 }
 
 impl InheritedMetadata {
-    /// Whether there are none.
+    /// Returns true if there are no labels and no annotations.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.annotations.is_empty()
     }
@@ -50,12 +50,12 @@ impl InheritedMetadata {
     }
 }
 
-/// Whether a label or an annotation is the operator's by its name.
+/// Returns true if a label or annotation key has the operator's prefix.
 pub(super) fn is_own(key: &str) -> bool {
     key.starts_with(names::PREFIX)
 }
 
-/// What is wrong with labels that objects are to carry.
+/// Validates labels that will be set on objects.
 pub(super) fn label_problems(field: &str, labels: &BTreeMap<String, String>) -> Vec<String> {
     let is_own = |key: &str| is_own(key) || OWN_LABELS.contains(&key);
     let mut problems = selector_problems(field, labels);
@@ -63,7 +63,7 @@ pub(super) fn label_problems(field: &str, labels: &BTreeMap<String, String>) -> 
     problems
 }
 
-/// What is wrong with labels that are looked for.
+/// Validates the labels of a selector.
 pub(super) fn selector_problems(field: &str, labels: &BTreeMap<String, String>) -> Vec<String> {
     let keys = labels.keys().filter(|key| !is_label_key(key));
     let values = labels.iter().filter(|(_, value)| !is_label_value(value));
@@ -74,14 +74,14 @@ pub(super) fn selector_problems(field: &str, labels: &BTreeMap<String, String>) 
         .collect()
 }
 
-/// What is wrong with annotations that objects are to carry.
+/// Validates annotations that will be set on objects.
 pub(super) fn annotation_problems(
     field: &str,
     annotations: &BTreeMap<String, String>,
     is_own: impl Fn(&str) -> bool,
 ) -> Vec<String> {
-    let wrong = annotations.keys().filter(|key| !is_label_key(key));
-    let mut problems: Vec<String> = wrong
+    let invalid = annotations.keys().filter(|key| !is_label_key(key));
+    let mut problems: Vec<String> = invalid
         .map(|key| format!("{field}: {key:?} is no name of an annotation"))
         .collect();
     problems.extend(reserved(field, annotations, is_own));

@@ -1,4 +1,4 @@
-//! What users say of pods, of brokers and of workers alike, and what Kubernetes would refuse of it.
+//! The pod settings that brokers and workers share, and their validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ impl Default for SecurityContextSpec {
     }
 }
 
-/// The fields of a spec by which users shape pods.
+/// The fields of a spec that customize pods.
 pub(super) struct PodFields<'a> {
     pub labels: &'a BTreeMap<String, String>,
     pub annotations: &'a BTreeMap<String, String>,
@@ -58,23 +58,23 @@ pub(super) struct PodFields<'a> {
 }
 
 impl PodFields<'_> {
-    /// What Kubernetes would refuse of the pods, and no schema can say.
+    /// Returns the problems that Kubernetes would reject in a pod and the schema cannot express.
     pub fn problems(&self) -> Vec<String> {
         let is_variable = |name: &str| {
             !name.is_empty() && name.chars().all(|c| (' '..='~').contains(&c) && c != '=')
         };
-        let nameless = self
+        let invalid = self
             .env
             .iter()
             .filter(|variable| !is_variable(&variable.name));
         let mut problems = label_problems("podLabels", self.labels);
-        // Each new pod would ask for its restart. Others of that prefix are overwritten or harmless.
+        // Each new pod would request a restart. Our other annotations are overwritten or harmless.
         let restarts = |key: &str| key == names::RESTART;
         let annotations = annotation_problems("podAnnotations", self.annotations, restarts);
         problems.extend(annotations);
         problems.extend(selector_problems("nodeSelector", self.node_selector));
         problems.extend(
-            nameless.map(|variable| format!("env: {:?} is no name of a variable", variable.name)),
+            invalid.map(|variable| format!("env: {:?} is no name of a variable", variable.name)),
         );
         problems.extend(resource_problems(self.resources));
         problems.extend(toleration_problems(self.tolerations));
@@ -170,7 +170,7 @@ pub(super) fn resource_problems(resources: Option<&ResourceRequirements>) -> Vec
     problems
 }
 
-/// A resource of which a pod may get more than it asks for.
+/// Returns true if the resource can be overcommitted.
 fn is_standard_resource(resource: &str) -> bool {
     matches!(resource, "cpu" | "memory" | "ephemeral-storage")
 }
@@ -224,20 +224,20 @@ fn toleration_problem(toleration: &Toleration) -> Option<&'static str> {
     ];
     rules
         .into_iter()
-        .find(|(holds, _)| !holds)
+        .find(|(valid, _)| !valid)
         .map(|(_, problem)| problem)
 }
 
 /// No container starts with less than 1 MiB of memory. A request that small does no harm, and a
 /// limit of 0 is no limit.
 fn impossible_limit(resource: &str, quantity: &str) -> Option<String> {
-    let least = match resource {
+    let min = match resource {
         "memory" => 1 << 20,
         // One block for its log.
         "ephemeral-storage" => 4096,
         _ => return None,
     };
-    let bytes = super::quantity::bytes(quantity).filter(|bytes| (1..least).contains(bytes))?;
+    let bytes = super::quantity::bytes(quantity).filter(|bytes| (1..min).contains(bytes))?;
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let unit = if number.parse().is_ok_and(|number: f64| number <= 16.0) {
         "Gi"

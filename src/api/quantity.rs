@@ -1,10 +1,9 @@
-//! Kubernetes' quantities, exactly: no floating point, no overflow.
+//! Exact parsing of Kubernetes quantities, without floating point or overflow.
 
-/// Billionths in one: the finest step a quantity has.
+/// Billionths per unit, the precision of a quantity.
 const NANO: i128 = 1_000_000_000;
 
-/// The value in billionths, rounded up as the API server does. `None`: not a quantity, or out of
-/// all bounds.
+/// Returns the billionths, rounded up like the API server does. `None` if invalid or out of range.
 pub fn nanos(quantity: &str) -> Option<i128> {
     let (negative, rest) = match quantity.as_bytes().first()? {
         b'-' => (true, &quantity[1..]),
@@ -35,7 +34,7 @@ pub fn nanos(quantity: &str) -> Option<i128> {
     let magnitude = match u32::try_from(exponent) {
         Ok(_) if scaled == 0 => 0,
         Ok(exponent) => scaled.checked_mul(power(exponent)?)?,
-        // A divisor beyond all bounds leaves the smallest step, for it is rounded up.
+        // If the divisor overflows, a nonzero value rounds up to one billionth.
         Err(_) => power(exponent.unsigned_abs()).map_or(i128::from(scaled > 0), |by| {
             scaled / by + i128::from(scaled % by > 0)
         }),
@@ -43,8 +42,8 @@ pub fn nanos(quantity: &str) -> Option<i128> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// The value in bytes, rounded up. `None`: not a quantity, negative, or more than the API server
-/// can count.
+/// Returns the bytes, rounded up. `None` if invalid, negative or above the API server's `i64`
+/// limit.
 pub fn bytes(quantity: &str) -> Option<u64> {
     let nanos = nanos(quantity).filter(|nanos| *nanos >= 0)?;
     let bytes = nanos / NANO + i128::from(nanos % NANO > 0);
@@ -82,7 +81,7 @@ mod tests {
 
     #[test]
     fn quantities_are_exact() {
-        for (quantity, is) in [
+        for (quantity, expected) in [
             ("1.5Gi", 3 << 29),
             ("1536Mi", 3 << 29),
             ("0.3Ki", 308),
@@ -99,12 +98,12 @@ mod tests {
             (".5Ki", 512),
             ("5.", 5),
         ] {
-            assert_eq!(bytes(quantity), Some(is), "{quantity}");
+            assert_eq!(bytes(quantity), Some(expected), "{quantity}");
         }
     }
 
     #[test]
-    fn what_is_no_quantity_is_none() {
+    fn invalid_quantity_is_rejected() {
         for wrong in [
             "",
             "-",

@@ -1,4 +1,4 @@
-//! A spec as the plain values that decisions need, with what is wrong with it by itself.
+//! Validates specs and converts them to the plain values that the planners need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,25 +23,21 @@ use super::security::AuthMechanism;
 use super::topic::RivvenTopic;
 use crate::broker::topic_config;
 
-/// Prefix of the variables that configure brokers. The operator sets many of them, in each version
-/// others.
+/// Prefix of the variables that configure brokers. The operator's own set varies by version.
 const RESERVED_ENV: [&str; 1] = ["RIVVEN_"];
-/// Prefixes of the variables by which workers are told the secrets of connectors.
+/// Prefixes of the variables that pass connector secrets to workers.
 const RESERVED_WORKER_ENV: [&str; 2] = ["SOURCE_KEY_", "SINK_KEY_"];
-/// The longest name for which every derived name fits: `rivven-{name}-{hash}` in a label of 63
-/// characters.
+/// `rivven-{name}-{hash}` must fit in a label value of 63 characters.
 const CLUSTER_NAME_LIMIT: usize = 45;
-/// The longest name for which every derived name fits: `rivven-connect-{name}-w99` as a label, and
-/// a Service.
+/// `rivven-connect-{name}-w99` must fit in a label value and in a Service name.
 const CONNECT_NAME_LIMIT: usize = 42;
-/// The longest name for which every derived name fits: `rivven-backup-{name}` of a CronJob, which may
-/// have 52 characters.
+/// `rivven-backup-{name}` must fit in a CronJob name of 52 characters.
 const BACKUP_NAME_LIMIT: usize = 38;
-/// The same of a restore: `rivven-restore-{name}` and what the pods of its Job have beside it.
+/// `rivven-restore-{name}` must leave room for the suffix of the Job's pods.
 const RESTORE_NAME_LIMIT: usize = 42;
 
 impl RivvenClusterSpec {
-    /// What this spec asks for.
+    /// Returns the requested values and the validation problems.
     #[allow(
         clippy::too_many_lines,
         reason = "a list of what can be wrong with a spec"
@@ -76,7 +72,7 @@ impl RivvenClusterSpec {
             }
             Some(bytes) => bytes,
         };
-        problems.extend(self.growth_problems(storage_bytes));
+        problems.extend(self.auto_expand_problems(storage_bytes));
         if self.config.default_replication_factor > self.replicas {
             problems.push(format!(
                 "config.defaultReplicationFactor: {} is more than the {} brokers; lower it or add brokers",
@@ -115,7 +111,7 @@ impl RivvenClusterSpec {
             &self.metrics.service_monitor_labels,
         ));
         problems.extend(self.pods().problems());
-        problems.extend(self.outside_problems());
+        problems.extend(self.external_problems());
         problems.extend(reserved_variables(&self.env, &RESERVED_ENV));
         if self.metrics.port != crate::names::API_PORT {
             problems.push(
@@ -135,12 +131,12 @@ impl RivvenClusterSpec {
         }
     }
 
-    /// The version that runs.
+    /// Returns the effective Rivven version.
     pub fn release(&self) -> &str {
         release(&self.image, &self.version)
     }
 
-    /// When brokers may be restarted.
+    /// Returns the maintenance windows.
     pub fn windows(&self) -> Vec<Window> {
         let window = |window: &MaintenanceWindow| Window {
             schedule: window.schedule.clone(),
@@ -151,9 +147,8 @@ impl RivvenClusterSpec {
         self.maintenance_windows.iter().map(window).collect()
     }
 
-    /// What is wrong with how volumes grow by themselves. Quantities are compared by value, which
-    /// the schema's rules cannot do on every supported Kubernetes.
-    fn growth_problems(&self, storage_bytes: u64) -> Option<String> {
+    /// Compares quantities by value, which CEL rules cannot do on every supported Kubernetes.
+    fn auto_expand_problems(&self, storage_bytes: u64) -> Option<String> {
         let auto = self.storage.auto_expand.as_ref()?;
         if !(50..=95).contains(&auto.at_percent) {
             return Some(format!(
@@ -174,7 +169,7 @@ impl RivvenClusterSpec {
         }
     }
 
-    /// How volumes may grow by themselves.
+    /// Returns the settings for automatic volume expansion.
     pub fn auto_expand(&self) -> Option<cluster::AutoExpand> {
         let auto = self.storage.auto_expand.as_ref()?;
         Some(cluster::AutoExpand {
@@ -183,10 +178,10 @@ impl RivvenClusterSpec {
         })
     }
 
-    /// What the schema's rules on `auth` say too; they take a null for a value.
+    /// Repeats the CEL rules for `auth`, because those treat a null as set.
     fn auth_problems(&self) -> Vec<String> {
         let auth = &self.auth;
-        let lacks = [
+        let missing = [
             (
                 auth.enabled && auth.mechanism.is_none(),
                 "auth.enabled: needs auth.mechanism",
@@ -214,14 +209,13 @@ impl RivvenClusterSpec {
                 "auth.rbac: needs auth.rbac.configMapName",
             ),
         ];
-        lacks
+        missing
             .into_iter()
-            .filter(|(lacks, _)| *lacks)
+            .filter(|(missing, _)| *missing)
             .map(|(_, problem)| problem.to_owned())
             .collect()
     }
 
-    /// What is said of the pods.
     fn pods(&self) -> PodFields<'_> {
         PodFields {
             labels: &self.pod_labels,
@@ -234,23 +228,22 @@ impl RivvenClusterSpec {
         }
     }
 
-    /// Who may use brokers that ask nobody to log in, although nobody said that it is meant.
+    /// Returns the exposure of unauthenticated brokers, unless the spec opts in to it.
     pub fn exposure(&self, closed: bool) -> Option<Exposure> {
         let policy = &self.network_policy;
-        let log_in =
+        let authenticates =
             self.auth.enabled || self.tls.enabled && self.tls.client_ca_secret_name.is_some();
-        if log_in || policy.enabled && policy.clients_from.is_some() {
+        if authenticates || policy.enabled && policy.clients_from.is_some() {
             return None;
         }
         match &self.external_access {
-            Some(outside) => (!outside.without_login).then_some(Exposure::Outside),
+            Some(external) => (!external.without_login).then_some(Exposure::Outside),
             None => (policy.enabled && !closed).then_some(Exposure::Namespaces),
         }
     }
 
-    /// What Kubernetes would refuse of the Services and the Ingress for those outside, and no
-    /// schema can say.
-    fn outside_problems(&self) -> Vec<String> {
+    /// Validates the external Services and the Ingress beyond what the schema can express.
+    fn external_problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let services = self
             .external_access
@@ -273,18 +266,18 @@ impl RivvenClusterSpec {
         problems
     }
 
-    /// Whether Prometheus is to find the brokers by a `ServiceMonitor`.
+    /// Returns true if the brokers need a `ServiceMonitor`.
     pub const fn is_monitored(&self) -> bool {
         self.metrics.enabled && self.metrics.service_monitor
     }
 
-    /// The Secret with the users of the cluster and the operator's own login, where clients log in.
+    /// Returns the Secret with the users and the operator's credentials, if SCRAM is enabled.
     pub fn users(&self) -> Option<&str> {
-        let logs_in = self.auth.enabled && self.auth.mechanism == Some(AuthMechanism::Scram);
-        self.auth.scram_secret_name.as_deref().filter(|_| logs_in)
+        let scram = self.auth.enabled && self.auth.mechanism == Some(AuthMechanism::Scram);
+        self.auth.scram_secret_name.as_deref().filter(|_| scram)
     }
 
-    /// The ConfigMap with the rules of who may do what, where rules are to be enforced.
+    /// Returns the ConfigMap with the RBAC rules, if RBAC is enabled.
     pub fn rules(&self) -> Option<&str> {
         self.auth
             .rbac
@@ -319,7 +312,7 @@ fn reserved_variables<'a>(env: &'a [EnvVar], reserved: &'a [&str]) -> impl Itera
     })
 }
 
-/// What is wrong with the name of an object of which others are named.
+/// Validates an object name from which other names are derived.
 fn name_problems(what: &str, name: &str, limit: usize) -> Vec<String> {
     let mut problems = Vec::new();
     if name.len() > limit {
@@ -336,7 +329,7 @@ fn name_problems(what: &str, name: &str, limit: usize) -> Vec<String> {
     problems
 }
 
-/// A registry's rule for a tag.
+/// Returns true for a valid image tag.
 fn is_tag(text: &str) -> bool {
     let starts = |c: char| c.is_ascii_alphanumeric() || c == '_';
     text.len() <= 128
@@ -345,8 +338,7 @@ fn is_tag(text: &str) -> bool {
 }
 
 impl RivvenConnectSpec {
-    /// What is wrong with this spec as a whole. What is wrong with one connector is said where it
-    /// is translated.
+    /// Validates the spec as a whole. Each connector is validated when it is translated.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("connect", name, CONNECT_NAME_LIMIT);
         if self.replicas > 99 {
@@ -393,7 +385,6 @@ impl RivvenConnectSpec {
         problems
     }
 
-    /// What is said of the pods.
     fn pods(&self) -> PodFields<'_> {
         PodFields {
             labels: &self.pod_labels,
@@ -406,26 +397,26 @@ impl RivvenConnectSpec {
         }
     }
 
-    /// What is asked for that this release of the operator does not do yet.
+    /// Returns a message for each setting that this operator release does not support.
     pub fn unsupported(&self) -> Vec<String> {
-        let asked = [
+        let set = [
             (self.tls.issuer_ref.is_some(), "tls.issuerRef"),
             (
                 self.tls.client_ca_secret_name.is_some(),
                 "tls.clientCaSecretName",
             ),
         ];
-        let field = |(asked, field): (bool, &str)| {
-            asked.then(|| {
+        let field = |(set, field): (bool, &str)| {
+            set.then(|| {
                 format!("{field}: not supported by this release of the operator; take it out")
             })
         };
-        asked.into_iter().filter_map(field).collect()
+        set.into_iter().filter_map(field).collect()
     }
 }
 
 impl RivvenBackupSpec {
-    /// What is wrong with this spec by itself, and no schema can say.
+    /// Returns the validation problems that the schema cannot express.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("backup", name, BACKUP_NAME_LIMIT);
         let schedule = self.schedule.as_ref();
@@ -437,7 +428,7 @@ impl RivvenBackupSpec {
 }
 
 impl RivvenRestoreSpec {
-    /// What is wrong with this spec by itself, and no schema can say.
+    /// Returns the validation problems that the schema cannot express.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("restore", name, RESTORE_NAME_LIMIT);
         problems.extend(self.inherited_metadata.problems());
@@ -472,7 +463,7 @@ impl RivvenTopic {
             .unwrap_or_else(|| self.name_any())
     }
 
-    /// What this object asks for.
+    /// Returns the requested values and the validation problems.
     pub fn requested(&self) -> topic::RequestedSpec {
         let spec = &self.spec;
         let topic = self.topic_name();
@@ -520,7 +511,7 @@ impl RivvenTopic {
 }
 
 impl super::topic::TopicConfig {
-    /// Field, the broker's key, and the value as text.
+    /// Returns the spec field, the broker's config key and the value of each setting.
     fn entries(&self) -> [(&'static str, &'static str, String); 7] {
         let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
         [

@@ -32,7 +32,7 @@ pub struct TlsSpec {
 }
 
 impl TlsSpec {
-    /// The Secret with the certificate of the brokers of a cluster. `None`: they serve none.
+    /// Returns the Secret with the brokers' certificate, or `None` without TLS.
     pub fn secret(&self, cluster: &str) -> Option<String> {
         let named = || self.cert_secret_name.clone();
         let issued = || {

@@ -1,4 +1,4 @@
-//! The command line. Every flag has an environment variable, because a Pod is configured by those.
+//! The command line. Every flag of the operator itself also has an environment variable.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -195,17 +195,17 @@ pub enum LogFormat {
 pub struct Namespaces(Vec<String>);
 
 impl Namespaces {
-    /// Whether every namespace is watched.
+    /// Returns true if all namespaces are watched.
     pub fn is_all(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The names, sorted, each once; none means all.
+    /// Returns the names, sorted and deduplicated. Empty means all namespaces.
     pub fn names(&self) -> &[String] {
         &self.0
     }
 
-    /// Whether objects of this namespace are this operator's business.
+    /// Returns true if the operator watches this namespace.
     pub fn contains(&self, namespace: &str) -> bool {
         self.is_all() || self.0.iter().any(|name| name == namespace)
     }
@@ -214,7 +214,7 @@ impl Namespaces {
 impl FromStr for Namespaces {
     type Err = String;
 
-    /// An empty element is refused and not skipped: `,` must not quietly become "all namespaces".
+    /// Rejects empty elements, so that `,` does not silently mean "all namespaces".
     fn from_str(list: &str) -> Result<Self, Self::Err> {
         if list.trim().is_empty() {
             return Ok(Self::default());

@@ -1,11 +1,10 @@
-//! The client of the API server.
+//! The Kubernetes API client.
 //!
-//! An API server that vanishes without closing its connections, or a load balancer before it, is
-//! silent for ever. So every request has a limit, and a watch has a longer one than its end at the
-//! API server.
+//! An API server or load balancer can disappear without closing its connections, so every request
+//! has an idle timeout. For a watch, its server-side timeout is added.
 //!
-//! A list comes in pages of so many objects, and each may have 1.5 MiB. So a page that is too large
-//! is given up, and from then on fewer objects are asked for at once.
+//! Lists are paginated by object count, and one object can take 1.5 MiB. An oversized page is
+//! aborted, and later requests for that list use a lower `limit`.
 
 use std::collections::HashMap;
 use std::io;
@@ -26,23 +25,22 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tower::{BoxError, Layer, Service};
 
-/// How long the API server may be silent. Longer than the minute after which it gives up a request
-/// itself.
+/// The idle timeout. Longer than the API server's own request timeout of one minute.
 pub const SILENCE: Duration = Duration::from_secs(70);
 
-/// How large a page of a list may be, in bytes. 500 topics take 2 MiB.
-const PAGE: usize = 6 * 1024 * 1024;
+/// The maximum size of a list page. 500 topics take 2 MiB.
+const MAX_PAGE_BYTES: usize = 6 * 1024 * 1024;
 
-/// Above this size, one page is read after the other.
-const SMALL: usize = 1024 * 1024;
+/// Pages above this size are read one at a time.
+const LARGE_PAGE_BYTES: usize = 1024 * 1024;
 
-/// A client that gives up a request when nothing was heard of its answer for the time of `silence`.
-pub fn connect(mut config: Config, silence: Duration) -> Result<Client, kube::Error> {
-    // kube would hide refusals (429, 503) behind up to 15 retries of its own. Here a refusal is a
-    // value that the next reconcile decides about, with a back-off per object.
+/// Returns a client that aborts a request after receiving no data for `idle`.
+pub fn connect(mut config: Config, idle: Duration) -> Result<Client, kube::Error> {
+    // kube would hide 429 and 503 behind up to 15 retries. The next reconcile handles them instead,
+    // with a back-off per object.
     config.default_retry = false;
     Ok(ClientBuilder::try_from(config)?
-        .with_layer(&Limit(silence))
+        .with_layer(&Limit(idle))
         .build())
 }
 
@@ -54,7 +52,7 @@ impl<S> Layer<S> for Limit {
     fn layer(&self, inner: S) -> Limited<S> {
         Limited {
             inner,
-            silence: self.0,
+            idle: self.0,
             pages: Pages::default(),
         }
     }
@@ -62,30 +60,30 @@ impl<S> Layer<S> for Limit {
 
 struct Limited<S> {
     inner: S,
-    silence: Duration,
+    idle: Duration,
     pages: Pages,
 }
 
-/// How many objects of each list fit into a page, where that is fewer than were asked for.
+/// The reduced page limits, by the path of the list.
 #[derive(Clone)]
 struct Pages {
-    fitting: Arc<Mutex<HashMap<String, usize>>>,
-    turn: Arc<Semaphore>,
+    limits: Arc<Mutex<HashMap<String, usize>>>,
+    large: Arc<Semaphore>,
 }
 
-/// A page that is asked for.
+/// A requested page.
 struct Page {
     list: String,
     objects: usize,
     pages: Pages,
 }
 
-/// How much of an answer was read.
-struct Reading {
+/// A response body that is being read.
+struct Reader {
     body: Box<DynBody>,
     bytes: usize,
     page: Option<Page>,
-    turn: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<S> Service<Request<Body>> for Limited<S>
@@ -103,47 +101,43 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let page = self.pages.page(request.uri_mut());
-        let (silence, open_for) = (self.silence, open_for(request.uri()));
-        let answer = self.inner.call(request);
+        let (idle, watch_timeout) = (self.idle, watch_timeout(request.uri()));
+        let response = self.inner.call(request);
         let limited = async move {
-            let answer = timeout(silence, answer)
+            let response = timeout(idle, response)
                 .await
-                .map_err(|_| silent(silence))??;
-            Ok(answer.map(|body| limit(body, silence + open_for, page)))
+                .map_err(|_| timed_out(idle))??;
+            Ok(response.map(|body| limit(body, idle + watch_timeout, page)))
         };
         limited.boxed()
     }
 }
 
-/// How long the API server may keep a watch open without a word.
-fn open_for(uri: &Uri) -> Duration {
+/// Returns the time for which the API server may keep an idle watch open.
+fn watch_timeout(uri: &Uri) -> Duration {
     let parameters = uri.query().unwrap_or_default().split('&');
     let mut seconds =
         parameters.filter_map(|parameter| parameter.strip_prefix("timeoutSeconds=")?.parse().ok());
     Duration::from_secs(seconds.next().unwrap_or(0))
 }
 
-fn limit(
-    body: Box<DynBody>,
-    silence: Duration,
-    page: Option<Page>,
-) -> UnsyncBoxBody<Bytes, BoxError> {
-    let reading = Reading {
+fn limit(body: Box<DynBody>, idle: Duration, page: Option<Page>) -> UnsyncBoxBody<Bytes, BoxError> {
+    let reader = Reader {
         body,
         bytes: 0,
         page,
-        turn: None,
+        permit: None,
     };
-    let frames = futures::stream::unfold(Some(reading), move |reading| async move {
-        let mut reading = reading?;
-        let frame = match timeout(silence, reading.body.frame()).await {
+    let frames = futures::stream::unfold(Some(reader), move |reader| async move {
+        let mut reader = reader?;
+        let frame = match timeout(idle, reader.body.frame()).await {
             Ok(frame) => frame?,
-            Err(_) => return Some((Err(silent(silence)), None)),
+            Err(_) => return Some((Err(timed_out(idle)), None)),
         };
         let read = frame.as_ref().ok().and_then(|frame| frame.data_ref());
-        reading.bytes += read.map_or(0, Bytes::len);
-        match reading.within_limits().await {
-            Ok(()) => Some((frame, Some(reading))),
+        reader.bytes += read.map_or(0, Bytes::len);
+        match reader.within_limits().await {
+            Ok(()) => Some((frame, Some(reader))),
             Err(error) => Some((Err(error), None)),
         }
     });
@@ -153,26 +147,26 @@ fn limit(
 impl Default for Pages {
     fn default() -> Self {
         Self {
-            fitting: Arc::default(),
-            turn: Arc::new(Semaphore::new(1)),
+            limits: Arc::default(),
+            large: Arc::new(Semaphore::new(1)),
         }
     }
 }
 
 impl Pages {
-    /// The page that a request asks for, if it does. It is asked for no more objects than fit.
+    /// Returns the page that `uri` requests, if any, and lowers its `limit` if necessary.
     fn page(&self, uri: &mut Uri) -> Option<Page> {
         let is_limit = |parameter: &&str| parameter.starts_with("limit=");
         let (list, query) = (uri.path().to_owned(), uri.query()?);
-        let asked = query.split('&').find(is_limit)?;
-        let mut objects = asked.strip_prefix("limit=")?.parse().ok()?;
-        let fitting = self.fitting.lock();
-        if let Some(fitting) = fitting.get(&list).filter(|fitting| **fitting < objects) {
-            objects = *fitting;
+        let old = query.split('&').find(is_limit)?;
+        let mut objects = old.strip_prefix("limit=")?.parse().ok()?;
+        let limits = self.limits.lock();
+        if let Some(max) = limits.get(&list).filter(|max| **max < objects) {
+            objects = *max;
             let fewer = format!("limit={objects}");
             let parameters = query.split('&');
             let query: Vec<&str> = parameters
-                .map(|each| if each == asked { fewer.as_str() } else { each })
+                .map(|each| if each == old { fewer.as_str() } else { each })
                 .collect();
             let mut parts = uri.clone().into_parts();
             parts.path_and_query = Some(format!("{list}?{}", query.join("&")).parse().ok()?);
@@ -186,31 +180,31 @@ impl Pages {
     }
 }
 
-impl Reading {
+impl Reader {
     async fn within_limits(&mut self) -> Result<(), BoxError> {
         let Some(page) = &self.page else {
             return Ok(());
         };
-        if self.bytes > PAGE && page.objects > 1 {
+        if self.bytes > MAX_PAGE_BYTES && page.objects > 1 {
             let fewer = (page.objects / 8).max(1);
-            let mut fitting = page.pages.fitting.lock();
-            fitting.insert(page.list.clone(), fewer);
-            let why = format!(
+            let mut limits = page.pages.limits.lock();
+            limits.insert(page.list.clone(), fewer);
+            let message = format!(
                 "{} objects of {} take more than {} MiB; {fewer} are read at once from now on",
                 page.objects,
                 page.list,
-                PAGE / 1024 / 1024
+                MAX_PAGE_BYTES / 1024 / 1024
             );
-            return Err(io::Error::other(why).into());
+            return Err(io::Error::other(message).into());
         }
-        if self.bytes > SMALL && self.turn.is_none() {
-            self.turn = Some(Arc::clone(&page.pages.turn).acquire_owned().await?);
+        if self.bytes > LARGE_PAGE_BYTES && self.permit.is_none() {
+            self.permit = Some(Arc::clone(&page.pages.large).acquire_owned().await?);
         }
         Ok(())
     }
 }
 
-fn silent(silence: Duration) -> BoxError {
-    let why = format!("the API server was silent for {} s", silence.as_secs_f32());
-    io::Error::new(io::ErrorKind::TimedOut, why).into()
+fn timed_out(idle: Duration) -> BoxError {
+    let message = format!("the API server was silent for {} s", idle.as_secs_f32());
+    io::Error::new(io::ErrorKind::TimedOut, message).into()
 }

@@ -1,5 +1,4 @@
-//! The series of each cluster, made anew at each scrape: how its brokers, their volumes, its
-//! partitions and its consumer groups were seen last.
+//! Per-cluster metrics of brokers, volumes, partitions and consumer groups, built at each scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,41 +17,41 @@ use super::descriptions::{
 };
 use crate::api::BrokerStatus;
 
-/// What is known of a cluster.
+/// The last observed state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterFacts {
-    /// Whether each broker that should exist is ready, by ordinal.
+    /// The readiness of each desired broker, by ordinal.
     pub ready: BTreeMap<u32, bool>,
-    /// How full the volume of each broker is, by ordinal, as far as its kubelet told.
+    /// The volume usage of each broker whose kubelet reported it, by ordinal.
     pub volumes: BTreeMap<u32, Figures>,
-    /// How its partitions are, where brokers replicate.
+    /// The partition counts, if the brokers support replication.
     pub partitions: Option<PartitionCounts>,
-    /// How many records each consumer group has yet to read, where the broker tells.
+    /// The lag of each consumer group in records, if the broker reports it.
     pub lags: Arc<[(String, u64)]>,
 }
 
 impl ClusterFacts {
-    /// What was observed of a cluster, and how its status tells of the `brokers`. Nobody misses a
-    /// broker of a cluster that is being deleted.
+    /// Collects the metric values. A cluster that is being deleted reports only its volumes,
+    /// because its brokers are expected to be missing.
     pub fn of(
         observed: &Observation,
         brokers: &[BrokerStatus],
         lags: Arc<[(String, u64)]>,
     ) -> Self {
-        let figures =
+        let usage =
             |broker: &Broker| Some((broker.ordinal, *broker.claim.as_ref()?.usage.known()?));
-        let volumes = observed.brokers.iter().filter_map(figures).collect();
+        let volumes = observed.brokers.iter().filter_map(usage).collect();
         if observed.deletion.is_some() {
             return Self {
                 volumes,
                 ..Self::default()
             };
         }
-        let wanted = brokers
+        let desired = brokers
             .iter()
             .filter(|broker| broker.ordinal < observed.replicas);
         Self {
-            ready: wanted
+            ready: desired
                 .map(|broker| (broker.ordinal, broker.ready))
                 .collect(),
             volumes,
@@ -62,19 +61,19 @@ impl ClusterFacts {
     }
 }
 
-/// Partitions, by how they are.
+/// Partition counts by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionCounts {
-    /// All.
+    /// All partitions.
     pub all: usize,
-    /// Those that nobody leads.
+    /// Partitions without a leader.
     pub offline: usize,
-    /// Those of which a replica is out of sync.
+    /// Partitions with an out-of-sync replica.
     pub under_replicated: usize,
 }
 
 impl PartitionCounts {
-    /// `None`: nobody told of any.
+    /// Counts the partitions. Returns `None` if they are unknown.
     pub fn of(partitions: &Partitions) -> Option<Self> {
         let Partitions::Known(all) = partitions else {
             return None;
@@ -93,16 +92,16 @@ impl PartitionCounts {
     }
 }
 
-/// What tells a series of a cluster from its others, and its value.
+/// The extra label of a series, if it has one, and its value.
 type Sample = (Option<(&'static str, String)>, u64);
 
 impl ClusterFacts {
     fn samples(&self, metric: &Description) -> Vec<Sample> {
         match metric.name {
             name if name == BROKER_READY.name => by_broker(&self.ready, |ready| u64::from(*ready)),
-            name if name == VOLUME_USED.name => by_broker(&self.volumes, |figures| figures.used),
+            name if name == VOLUME_USED.name => by_broker(&self.volumes, |usage| usage.used),
             name if name == VOLUME_CAPACITY.name => {
-                by_broker(&self.volumes, |figures| figures.capacity)
+                by_broker(&self.volumes, |usage| usage.capacity)
             }
             name if name == PARTITIONS.name => self.partitions(|partitions| partitions.all),
             name if name == OFFLINE.name => self.partitions(|partitions| partitions.offline),
@@ -132,7 +131,7 @@ fn by_broker<T>(brokers: &BTreeMap<u32, T>, value: impl Fn(&T) -> u64) -> Vec<Sa
         .collect()
 }
 
-/// By namespace and name of the cluster.
+/// The metric values, by namespace and name of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Clusters(Mutex<BTreeMap<(String, String), ClusterFacts>>);
 
@@ -166,16 +165,16 @@ impl Collector for Clusters {
                 .iter()
                 .flat_map(|(of, facts)| facts.samples(metric).into_iter().map(move |s| (of, s)));
             let mut samples = samples.peekable();
-            // A metric without a series has no place in a scrape.
+            // Omit metrics that have no series.
             if samples.peek().is_none() {
                 continue;
             }
             let mut series =
                 encoder.encode_descriptor(metric.name, metric.help, None, MetricType::Gauge)?;
-            for ((namespace, name), (apart, value)) in samples {
+            for ((namespace, name), (extra, value)) in samples {
                 let mut labels = vec![("namespace", namespace.as_str()), ("name", name.as_str())];
                 labels.extend(
-                    apart
+                    extra
                         .as_ref()
                         .map(|(label, value)| (*label, value.as_str())),
                 );

@@ -1,5 +1,4 @@
-//! Every metric by name, type, labels and meaning: what is served, and what the documentation
-//! lists.
+//! The name, type, labels and help text of every metric, for scrapes and for the documentation.
 
 use std::fmt::Write;
 
@@ -12,7 +11,7 @@ pub struct Description {
     pub kind: &'static str,
     /// The labels.
     pub labels: &'static [&'static str],
-    /// What it says.
+    /// The help text.
     pub help: &'static str,
 }
 
@@ -102,7 +101,7 @@ pub(super) const LEADER: Description = describe(
     &[],
     "1 if this replica is the leader, and 0 on a standby",
 );
-pub(super) const BLIND: Description = describe(
+pub(super) const UNREADABLE: Description = describe(
     "rivven_operator_blind",
     "gauge",
     &["namespace", "kind"],
@@ -173,7 +172,7 @@ const fn cluster(name: &'static str, help: &'static str) -> Description {
     describe(name, "gauge", &["namespace", "name"], help)
 }
 
-/// Of each backup by its name. The numbers are those of the last one that succeeded.
+/// Per-backup metrics. The values are those of the last successful run.
 pub(super) const BACKUPS: [Description; 4] = [
     cluster(
         "rivven_backup_recoverable_until_seconds",
@@ -211,7 +210,7 @@ pub const METRICS: &[Description] = &[
     CALLS,
     CALL_DURATION,
     LEADER,
-    BLIND,
+    UNREADABLE,
     BUILD,
     TOPIC_PARTITIONS,
     TOPIC_REPLICAS,

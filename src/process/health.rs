@@ -1,8 +1,8 @@
-//! Whether the process is alive and ready.
+//! Liveness and readiness of the process.
 //!
-//! Alive: every long-running loop has given a sign of life within the silence it promised not to
-//! exceed. Ready: the custom resources exist and the caches are filled; a standby is ready too, or
-//! a rollout of two replicas would wait for a leadership that only comes when the old replica goes.
+//! Live: every long-running loop has sent a heartbeat within its timeout. Ready: the CRDs exist and
+//! the caches are synced. A standby is ready too. Otherwise a rollout would wait for the new
+//! replica to lead, which only happens once the old one is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +19,17 @@ pub struct Health(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     ready: AtomicBool,
-    blind: Mutex<Vec<String>>,
+    unreadable: Mutex<Vec<String>>,
     loops: Mutex<BTreeMap<String, Loop>>,
 }
 
 #[derive(Debug)]
 struct Loop {
     last: Instant,
-    max_silence: Duration,
+    timeout: Duration,
 }
 
-/// One loop's side of the promise. Dropping it does not end the promise: a loop that died in a
-/// panic must be noticed.
+/// The heartbeat of a loop. It stays registered when dropped, so that a dead loop is detected.
 #[derive(Clone, Debug)]
 pub struct Heartbeat {
     health: Health,
@@ -38,20 +37,19 @@ pub struct Heartbeat {
 }
 
 impl Health {
-    /// Nothing registered, not ready.
+    /// Creates a registry that has no loops and is not ready.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A loop promises to beat at least every `max_silence`, from now on. The same name again
-    /// starts its promise anew.
-    pub fn register(&self, name: impl Into<String>, max_silence: Duration) -> Heartbeat {
+    /// Registers a loop that must beat once per `timeout`. Reusing a name resets its timer.
+    pub fn register(&self, name: impl Into<String>, timeout: Duration) -> Heartbeat {
         let name = name.into();
         self.0.loops.lock().insert(
             name.clone(),
             Loop {
                 last: Instant::now(),
-                max_silence,
+                timeout,
             },
         );
         Heartbeat {
@@ -60,50 +58,49 @@ impl Health {
         }
     }
 
-    /// The loops that have been silent for too long, each with how long, sorted by name.
+    /// Returns the overdue loops and the time since their last heartbeat, sorted by name.
     pub fn stuck(&self) -> Vec<(String, Duration)> {
         let now = Instant::now();
-        let silence = |entry: &Loop| now.saturating_duration_since(entry.last);
+        let elapsed = |entry: &Loop| now.saturating_duration_since(entry.last);
         self.0
             .loops
             .lock()
             .iter()
-            .filter(|(_, entry)| silence(entry) > entry.max_silence)
-            .map(|(name, entry)| (name.clone(), silence(entry)))
+            .filter(|(_, entry)| elapsed(entry) > entry.timeout)
+            .map(|(name, entry)| (name.clone(), elapsed(entry)))
             .collect()
     }
 
-    /// Says whether the custom resources were found and the caches are filled.
+    /// Sets the readiness.
     pub fn set_ready(&self, ready: bool) {
         self.0.ready.store(ready, Ordering::Release);
     }
 
-    /// Whether [`set_ready`](Self::set_ready) said so.
+    /// Returns the readiness.
     pub fn is_ready(&self) -> bool {
         self.0.ready.load(Ordering::Acquire)
     }
 
-    /// Says what cannot be read, a line each. While there is anything that can, the operator is
-    /// ready all the same.
+    /// Records the unreadable resources, one per line. This does not affect readiness.
     pub fn set_unreadable(&self, lines: Vec<String>) {
-        *self.0.blind.lock() = lines;
+        *self.0.unreadable.lock() = lines;
     }
 
-    /// What [`set_unreadable`](Self::set_unreadable) said last.
+    /// Returns the lines from the last [`set_unreadable`](Self::set_unreadable).
     pub fn unreadable(&self) -> Vec<String> {
-        self.0.blind.lock().clone()
+        self.0.unreadable.lock().clone()
     }
 }
 
 impl Heartbeat {
-    /// A sign of life.
+    /// Records a heartbeat.
     pub fn beat(&self) {
         if let Some(entry) = self.health.0.loops.lock().get_mut(&self.name) {
             entry.last = Instant::now();
         }
     }
 
-    /// The loop has come to its proper end and is silent from now on.
+    /// Unregisters a loop that has ended normally.
     pub fn finish(self) {
         self.health.0.loops.lock().remove(&self.name);
     }

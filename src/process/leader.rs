@@ -1,43 +1,41 @@
-//! Leader election on a `coordination.k8s.io/v1` Lease: two replicas never both write.
+//! Leader election on a `coordination.k8s.io/v1` Lease, so that only one replica writes.
 //!
-//! The rules are client-go's, with its numbers: lease 15 s, renew deadline 10 s, retry 2 s.
+//! The rules and timings are client-go's: lease 15 s, renew deadline 10 s, retry 2 s.
 //!
-//! - A Lease is judged expired by the *local monotonic* time since it was last seen to change. No
-//!   clock of another machine is ever compared, so clocks may differ as they like.
-//! - A leader may begin a write only until the renew deadline after the *beginning* of its last
-//!   successful renewal. The API server applied that renewal later than that, a candidate saw it
-//!   later still, and waits longer: the leader has stopped before anybody else starts.
-//! - Each write of the Lease carries the version that was read; a 409 means the world has moved.
+//! - A Lease expires by the *local monotonic* time since it was last observed to change. Clocks of
+//!   different machines are never compared, so clock skew does not matter.
+//! - A leader may start a write only within the renew deadline after the *start* of its last
+//!   successful renewal. The API server applied that renewal later, and a candidate observed it
+//!   later still and waits longer, so the leader stops before another one starts.
+//! - Every update of the Lease carries the version that was read, so a race ends in a 409.
 //!
-//! Two rules are stricter than client-go's, which lets candidates overlap when the Lease is
-//! deleted:
+//! Two rules are stricter, because client-go lets leaders overlap when the Lease is deleted:
 //!
-//! - a leader whose Lease is gone has lost;
-//! - who creates the Lease where there was none renews it for one renew deadline before it may
-//!   write, for a leader that has not noticed the deletion may still be writing.
+//! - A leader whose Lease is deleted loses leadership.
+//! - A candidate that creates the Lease renews it for one renew deadline before it writes, because
+//!   a leader that has not noticed the deletion may still be writing.
 //!
-//! A first start looks the same as a deletion, and need not wait that long: where no operator has
-//! ever written on a custom resource ([`super::untouched`]), the new leader begins at once, with
-//! [`Rights::Guarded`]. Two leaders then have only objects in common that are younger than the
-//! Lease, and of these each race is closed:
+//! A first start looks like a deletion, but need not wait. If no operator has ever written to a
+//! custom resource ([`super::untouched`]), the new leader starts at once with [`Rights::Guarded`].
+//! Two leaders then share only objects that are newer than the Lease, and those races are safe:
 //!
-//! - Kubernetes answers the second of them with 409: the new leader only creates objects, and
-//!   writes others at the version that it read. Neither can undo a deletion of the other, as
-//!   nothing was there that an earlier leader could have to delete.
-//! - Brokers would not: a topic that the earlier leader has just made would look like somebody
-//!   else's to the new one. So whatever is asked of brokers, and all that stops or deletes, waits
-//!   for the deadline, and is decided anew after it.
+//! - Kubernetes rejects the second write with 409, because the new leader only creates objects or
+//!   updates them at the version that it read. Neither can undo a deletion by the other, because
+//!   the previous leader had nothing to delete.
+//! - Brokers detect no conflicts: the new leader would treat a topic that the previous one has just
+//!   created as foreign. So all broker requests, and all steps that stop or delete something, wait
+//!   for the deadline and are then decided again.
 //!
-//! The custom resources are looked at after the Lease was created. Before, an earlier leader could
-//! renew it between the look and the creation, and go on for longer than anybody waits.
+//! The custom resources are listed after the Lease is created. Otherwise a previous leader could
+//! renew it between the list and the creation, and outlast the wait.
 //!
-//! What cannot be closed: Kubernetes has no fencing. A write that has begun may arrive after the
-//! deadline, and a machine that is suspended does not count the time it slept. So every write that
-//! could hurt carries a uid or a resourceVersion besides.
+//! One race remains, because Kubernetes has no fencing. A write may arrive after the deadline, and
+//! a suspended machine does not count the time that it slept. So every destructive write also
+//! carries a uid or a resourceVersion.
 //!
-//! This is code of our own because the published crates do not fit: `kube-leader-election` 0.44 is
-//! bound to kube 4, and `kube-lease-manager` 0.13 judges expiry by comparing wall clocks. Neither
-//! tells its user a deadline, only a yes or no that may be stale.
+//! The published crates do not fit: `kube-leader-election` 0.44 requires kube 4, and
+//! `kube-lease-manager` 0.13 compares wall clocks. Neither exposes a deadline, only a boolean that
+//! may be stale.
 
 use std::collections::hash_map::{DefaultHasher, RandomState};
 use std::future::Future;
@@ -55,21 +53,19 @@ use super::health::Heartbeat;
 use super::lease::{LeaseError, LeaseStore};
 use super::metrics::Metrics;
 
-/// How long things may take.
+/// The timings of the election.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// For how long others must leave a Lease alone after they saw it change.
+    /// The time that candidates wait after they observed a change of the Lease.
     pub lease: Duration,
-    /// For how long after a renewal the leader may begin writes. Must be shorter than
-    /// [`lease`](Self::lease).
+    /// The time after a renewal in which the leader may start writes. Must be below `lease`.
     pub renew_deadline: Duration,
     /// The pause between two attempts.
     pub retry: Duration,
 }
 
 impl Timing {
-    /// No request may use up the whole renew deadline, or one hanging connection would cost the
-    /// leadership.
+    /// Returns the request timeout, short enough that one hung connection does not cost leadership.
     fn request(&self) -> Duration {
         self.renew_deadline / 2
     }
@@ -85,23 +81,22 @@ impl Default for Timing {
     }
 }
 
-/// What this process may write now. To be asked directly before each write: the answer has a
-/// deadline.
+/// The writes that this process may start now. They expire, so check right before each write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rights {
-    /// Nothing: it does not lead.
+    /// No writes: the process is not the leader.
     Nothing,
-    /// What the second of two leaders is refused: new objects, and others at the version that was
-    /// read. Until this instant an earlier leader may still be writing.
+    /// Only writes that fail on conflict: creates, and updates at the version that was read. A
+    /// previous leader may still be writing until this instant.
     Guarded(Instant),
-    /// Everything.
+    /// All writes.
     Everything,
 }
 
-/// Tells whether no operator has ever written on a custom resource.
+/// Returns true if no operator has ever written to a custom resource.
 type Untouched = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// What others may know of the election. Cheap to clone.
+/// A read-only handle to the state of the election. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Leadership(watch::Receiver<Role>);
 
@@ -112,11 +107,11 @@ enum Role {
     Standby,
     Leader {
         until: Instant,
-        /// From when on no earlier leader can be writing.
+        /// The time from which no previous leader can be writing.
         alone_from: Instant,
     },
     Lost,
-    /// Given up on request.
+    /// Stepped down for a shutdown.
     Resigned,
 }
 
@@ -126,7 +121,7 @@ impl Leadership {
         Self(watch::channel(Role::Always).1)
     }
 
-    /// What may be written now.
+    /// Returns the writes that are allowed now.
     pub fn rights(&self) -> Rights {
         let now = Instant::now();
         match *self.0.borrow() {
@@ -142,32 +137,31 @@ impl Leadership {
         }
     }
 
-    /// Whether everything may be written now.
+    /// Returns true if all writes are allowed now.
     pub fn may_write(&self) -> bool {
         self.rights() == Rights::Everything
     }
 
-    /// Waits until this process is the leader; for ever if that is over.
+    /// Waits until this process is the leader. Never returns once it has lost or resigned.
     pub async fn wait_until_leader(&self) {
         self.wait_for(|role| matches!(role, Role::Always | Role::Leader { .. }))
             .await;
     }
 
-    /// Waits until a leadership that was held is lost. The process must then exit: what it has in
-    /// its caches and queues was decided as leader. Never happens without an election, or after
-    /// resigning.
+    /// Waits until leadership is lost. The process must then exit, because its caches and queues
+    /// assume leadership. Never returns without an election, or after resigning.
     pub async fn lost(&self) {
         self.wait_for(|role| matches!(role, Role::Lost)).await;
     }
 
-    /// Waits until the role of this process changes; for ever if it cannot any more.
+    /// Waits until the role of this process changes. Never returns if the role is final.
     pub async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Shows the role as a metric for as long as it is polled.
+    /// Exports the role as a metric for as long as the future is polled.
     pub async fn show(mut self, metrics: Metrics) {
         loop {
             let leads = matches!(
@@ -186,10 +180,10 @@ impl Leadership {
     }
 }
 
-/// How an election ended for this process.
+/// The outcome of an election for this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process was asked to stop, and has released the Lease if it held it.
+    /// The process is shutting down, and has tried to release the Lease if that was safe.
     Stopped,
     /// The process was the leader and is not any more.
     Lost,
@@ -207,14 +201,14 @@ pub struct Elector<S> {
     attempts: u64,
 }
 
-/// A leadership that was won.
+/// A term of leadership.
 #[derive(Clone, Copy)]
-struct Won {
-    /// When the request that won it began.
+struct Term {
+    /// The start of the request that acquired the Lease.
     began: Instant,
-    /// From when on it counts.
+    /// The time from which this process acts as leader.
     from: Instant,
-    /// From when on no earlier leader can be writing.
+    /// The time from which no previous leader can be writing.
     alone_from: Instant,
 }
 
@@ -224,21 +218,21 @@ struct Observed {
     since: Instant,
 }
 
-/// What one attempt led to.
+/// The outcome of an attempt to acquire or renew the Lease.
 #[derive(Debug)]
 enum Attempt {
     /// The Lease is ours, by a request that began at this instant.
     Held(Instant),
-    /// As [`Attempt::Held`], but there was no Lease before, or there may have been none.
-    Unsettled(Instant),
+    /// Like [`Attempt::Held`], but we created the Lease, or may have.
+    Created(Instant),
     /// The Lease belongs to another candidate, or is gone.
     NotOurs,
-    /// Nobody knows.
+    /// The request failed, so the holder is unknown.
     Failed,
 }
 
 impl<S: LeaseStore> Elector<S> {
-    /// A candidate, and the handle that tells how it fares.
+    /// Creates a candidate and the handle that reports its role.
     pub fn new(store: S, identity: String, timing: Timing) -> (Self, Leadership) {
         let (role, receiver) = watch::channel(Role::Standby);
         (
@@ -256,15 +250,15 @@ impl<S: LeaseStore> Elector<S> {
         )
     }
 
-    /// Beats this heart at every attempt.
+    /// Sends a heartbeat at every attempt.
     #[must_use]
     pub fn with_heartbeat(mut self, heartbeat: Heartbeat) -> Self {
         self.heartbeat = Some(heartbeat);
         self
     }
 
-    /// Leads at once, with [`Rights::Guarded`], where there was no Lease and `untouched` says that
-    /// no operator has ever written on a custom resource.
+    /// Leads immediately after creating the Lease, with [`Rights::Guarded`], if `untouched` reports
+    /// that no operator has ever written to a custom resource.
     #[must_use]
     pub fn at_once_if(
         mut self,
@@ -274,26 +268,25 @@ impl<S: LeaseStore> Elector<S> {
         self
     }
 
-    /// Takes part until leadership was held and lost, or until `stop`; then the Lease is released.
+    /// Runs until leadership is lost, or until `stop`, which releases the Lease.
     ///
-    /// `stop` should resolve when the controllers are done: until then the Lease is renewed, so
-    /// that what they finish is finished as leader.
+    /// `stop` should resolve after the controllers have drained, so that they finish as leader.
     pub async fn run(mut self, stop: impl Future<Output = ()> + Send) -> End {
-        let asked = {
+        let stopped = {
             let elect = self.elect();
             tokio::select! {
                 () = stop => true,
                 () = elect => false,
             }
         };
-        if !asked {
+        if !stopped {
             self.role.send_replace(Role::Lost);
             return End::Lost;
         }
-        // First no write may begin, then others may know.
+        // Stop our own writes before another candidate can take over.
         let before = self.role.send_replace(Role::Resigned);
-        // A Lease that was created just now is left to expire: whoever held the one before it may
-        // still be writing, and an empty holder would tell the next candidate that nobody is.
+        // A newly created Lease is left to expire. The holder of the deleted one may still be
+        // writing, and an empty holder would let the next candidate start at once.
         if matches!(before, Role::Leader { alone_from, .. } if alone_from <= Instant::now()) {
             self.release().await;
         }
@@ -303,26 +296,26 @@ impl<S: LeaseStore> Elector<S> {
     /// Returns when a leadership was lost.
     async fn elect(&mut self) {
         loop {
-            let won = self.acquire().await;
-            if self.lead(won).await {
+            let term = self.acquire().await;
+            if self.lead(term).await {
                 return;
             }
         }
     }
 
-    async fn acquire(&mut self) -> Won {
+    async fn acquire(&mut self) -> Term {
         loop {
             self.beat();
             let limit = Instant::now() + self.timing.request();
             match timeout_at(limit, self.attempt()).await {
                 Ok(Attempt::Held(began)) => {
-                    return Won {
+                    return Term {
                         began,
                         from: began,
                         alone_from: began,
                     };
                 }
-                Ok(Attempt::Unsettled(began)) => return self.unsettled(began).await,
+                Ok(Attempt::Created(began)) => return self.first_term(began).await,
                 Ok(Attempt::NotOurs | Attempt::Failed) => {}
                 Err(_) => tracing::warn!("no answer about the Lease in time"),
             }
@@ -330,12 +323,11 @@ impl<S: LeaseStore> Elector<S> {
         }
     }
 
-    /// There was no Lease, or there may have been none.
-    async fn unsettled(&self, began: Instant) -> Won {
-        // From the answer on, and not from the request: the old Lease may have been renewed while
-        // that travelled.
+    /// Returns the term for a Lease that we created, or may have.
+    async fn first_term(&self, began: Instant) -> Term {
+        // Count from the response: the old Lease may have been renewed during the request.
         let alone_from = Instant::now() + self.timing.renew_deadline;
-        // No answer in time is a no: the next renewal must not wait for it.
+        // A timeout counts as false, because the next renewal must not be delayed.
         let at_once = match &self.untouched {
             Some(untouched) => timeout_at(began + self.timing.request(), untouched()).await,
             None => Ok(false),
@@ -354,30 +346,29 @@ impl<S: LeaseStore> Elector<S> {
                 "created the Lease; waits for a leader that may not know that it was deleted"
             );
         }
-        Won {
+        Term {
             began,
             from: if at_once { began } else { alone_from },
             alone_from,
         }
     }
 
-    /// Renews for as long as that works. Returns whether writes were allowed meanwhile.
-    async fn lead(&mut self, won: Won) -> bool {
-        let (mut tried, mut until) = (won.began, won.began + self.timing.renew_deadline);
+    /// Renews the Lease until it is lost. Returns true if writes were allowed meanwhile.
+    async fn lead(&mut self, term: Term) -> bool {
+        let (mut tried, mut until) = (term.began, term.began + self.timing.renew_deadline);
         loop {
             let now = Instant::now();
             if now >= until {
                 tracing::error!("the Lease could not be renewed in time");
                 return self.was_leader();
             }
-            if now >= won.from {
-                self.publish(until, won.alone_from);
+            if now >= term.from {
+                self.publish(until, term.alone_from);
             }
-            // Counted from the last attempt's beginning: a slow answer has used up its share of the
-            // deadline already.
+            // Count from the start of the last attempt: a slow response uses up the deadline too.
             let mut wake = until.min(tried + self.timing.retry);
-            if now < won.from {
-                wake = wake.min(won.from);
+            if now < term.from {
+                wake = wake.min(term.from);
             }
             sleep_until(wake).await;
             self.beat();
@@ -385,7 +376,7 @@ impl<S: LeaseStore> Elector<S> {
             let limit = until.min(tried + self.timing.request());
             match timeout_at(limit, self.renew()).await {
                 Ok(Attempt::Held(began)) => until = began + self.timing.renew_deadline,
-                Ok(Attempt::Unsettled(_) | Attempt::NotOurs) => {
+                Ok(Attempt::Created(_) | Attempt::NotOurs) => {
                     tracing::error!("the Lease belongs to somebody else, or is gone");
                     return self.was_leader();
                 }
@@ -399,7 +390,7 @@ impl<S: LeaseStore> Elector<S> {
         matches!(*self.role.borrow(), Role::Leader { .. })
     }
 
-    /// A later deadline is no news for those who wait for a change of role.
+    /// Publishes the deadline. Receivers are notified only if the role changes.
     fn publish(&self, until: Instant, alone_from: Instant) {
         self.role.send_if_modified(|role| {
             let new = !matches!(role, Role::Leader { .. });
@@ -424,9 +415,8 @@ impl<S: LeaseStore> Elector<S> {
         }
         let ours_already = holder(&lease) == self.identity;
         match self.write(lease).await {
-            // The answer to the request that made it ours was lost, and that request may have been
-            // a creation.
-            Attempt::Held(began) if ours_already => Attempt::Unsettled(began),
+            // We lost the response to the request that acquired it, which may have been a create.
+            Attempt::Held(began) if ours_already => Attempt::Created(began),
             attempt => attempt,
         }
     }
@@ -440,14 +430,13 @@ impl<S: LeaseStore> Elector<S> {
         match self.store.create(lease).await {
             Ok(lease) => {
                 self.observe(&lease);
-                Attempt::Unsettled(began)
+                Attempt::Created(began)
             }
             Err(error) => failed(&error),
         }
     }
 
-    /// Renews without reading first: the version of the last write says whether anything came in
-    /// between.
+    /// Renews without reading first. The version of the last write detects concurrent changes.
     async fn renew(&mut self) -> Attempt {
         let Some(known) = self
             .observed
@@ -462,8 +451,7 @@ impl<S: LeaseStore> Elector<S> {
             Err(LeaseError::Conflict) => {}
             Err(error @ LeaseError::Unknown(_)) => return failed(&error),
         }
-        // Somebody put a label on it, an earlier renewal arrived whose answer did not, or it has
-        // another holder.
+        // The Lease was edited, has another holder, or the response to a renewal was lost.
         match self.store.get().await {
             Ok(Some(lease)) if holder(&lease) == self.identity => self.write(lease).await,
             Ok(_) => Attempt::NotOurs,
@@ -480,7 +468,7 @@ impl<S: LeaseStore> Elector<S> {
 
     async fn put(&mut self, lease: Lease) -> Result<Instant, LeaseError> {
         let spec = self.spec(lease.spec.as_ref());
-        // Taken before the request begins: when it was applied is known only to be later.
+        // The start of the request is the only known lower bound for when it is applied.
         let began = Instant::now();
         let stored = self
             .store
@@ -493,10 +481,8 @@ impl<S: LeaseStore> Elector<S> {
         Ok(began)
     }
 
-    /// Remembers the Lease, and says since when it is known to be as it is.
-    ///
-    /// The version tells, not the record: a holder whose clock stands still renews without changing
-    /// the record.
+    /// Records the Lease and returns the time at which its version was first observed. The spec is
+    /// not compared, because a holder with a stopped clock renews without changing it.
     fn observe(&mut self, lease: &Lease) -> Instant {
         let version = |lease: &Lease| {
             (
@@ -521,24 +507,23 @@ impl<S: LeaseStore> Elector<S> {
         if holder.is_empty() || holder == self.identity {
             return false;
         }
-        // The holder's own promise counts: it may have been started with other numbers than we
-        // were.
-        let promised = lease
+        // Use the holder's lease duration, which may differ from ours.
+        let duration = lease
             .spec
             .as_ref()
             .and_then(|spec| spec.lease_duration_seconds);
-        let promised = promised
+        let duration = duration
             .and_then(|seconds| u64::try_from(seconds).ok())
             .map(Duration::from_secs);
-        Instant::now() < since + promised.unwrap_or(self.timing.lease)
+        Instant::now() < since + duration.unwrap_or(self.timing.lease)
     }
 
-    /// The record that says it is ours.
+    /// Returns the spec that names this process as the holder.
     fn spec(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
         let now = Some(MicroTime(Timestamp::now()));
         let before = before.cloned().unwrap_or_default();
         let ours = before.holder_identity.as_deref() == Some(&self.identity);
-        // The first holder is no transition; a Lease that was released counts the next one.
+        // The first holder is not a transition. The holder after a release is one.
         let transitions =
             before.lease_transitions.map_or(
                 0,
@@ -558,17 +543,16 @@ impl<S: LeaseStore> Elector<S> {
         }
     }
 
-    /// Lets others in without waiting for the Lease to expire.
+    /// Releases the Lease, so that other candidates need not wait for it to expire.
     async fn release(&mut self) {
         let limit = Instant::now() + self.timing.retry;
-        if timeout_at(limit, self.give_up()).await.is_err() {
+        if timeout_at(limit, self.clear_holder()).await.is_err() {
             tracing::warn!("the Lease could not be released in time; it will expire");
         }
     }
 
-    async fn give_up(&mut self) {
-        // A renewal that was cut short may yet arrive: hence a look at what the API server has,
-        // instead of trust in what we remember, and a second round if it came in between.
+    async fn clear_holder(&mut self) {
+        // A cancelled renewal may still arrive, so read the Lease and retry once on a conflict.
         for _ in 0..2 {
             let lease = match self.store.get().await {
                 Ok(Some(lease)) if holder(&lease) == self.identity => lease,
@@ -598,9 +582,8 @@ impl<S: LeaseStore> Elector<S> {
         }
     }
 
-    /// The pause stretched up to 2.2 times, as client-go does it, so that candidates do not march
-    /// in step. Their identities are random; that makes this random too, and yet the same in each
-    /// run of a test.
+    /// Returns the retry period times 1 to 2.2, like client-go, to spread out candidates. The
+    /// jitter derives from the identity, so it is random in production and repeatable in tests.
     fn jittered_retry(&mut self) -> Duration {
         self.attempts = self.attempts.wrapping_add(1);
         let mut hasher = DefaultHasher::new();
@@ -617,7 +600,7 @@ impl<S: LeaseStore> Elector<S> {
     }
 }
 
-/// A name for this process that no other has, not even the same Pod's next container.
+/// Returns a unique holder identity, which differs even between restarts of one container.
 pub fn identity() -> String {
     let host = ["POD_NAME", "HOSTNAME"]
         .into_iter()

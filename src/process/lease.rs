@@ -1,4 +1,4 @@
-//! The Lease as the election needs it: read, created, replaced at the version it was read at.
+//! Access to the leader election Lease, with optimistic concurrency.
 
 use std::future::Future;
 
@@ -7,7 +7,7 @@ use kube::api::{Api, ObjectMeta, PostParams};
 
 use crate::errors::cause;
 
-/// Why the Lease could not be read or written.
+/// A failure to read or write the Lease.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     /// Somebody else wrote it, created it or deleted it in between.
@@ -16,14 +16,14 @@ pub enum LeaseError {
     /// There is no such Lease (any more).
     #[error("there is no Lease")]
     Gone,
-    /// The API server refused or did not answer; whether a write happened is unknown.
+    /// The API server rejected the request or did not respond. A write may have been applied.
     #[error("{0}")]
     Unknown(String),
 }
 
-/// Where the Lease is kept.
+/// The storage of the Lease.
 pub trait LeaseStore: Send + Sync {
-    /// The Lease as it is, or `None` if there is none.
+    /// Returns the Lease, or `None` if it does not exist.
     fn get(&self) -> impl Future<Output = Result<Option<Lease>, LeaseError>> + Send;
 
     /// Creates it; [`LeaseError::Conflict`] if it exists.

@@ -1,4 +1,4 @@
-//! Log lines on standard error; standard output belongs to `crd`.
+//! Logging to standard error. Standard output is reserved for subcommands such as `crd`.
 
 use std::fmt::Debug;
 use std::io::IsTerminal;
@@ -15,9 +15,9 @@ use tracing_subscriber::{EnvFilter, Layer};
 
 use super::cli::LogFormat;
 
-/// What kube logs only if it is asked for by name. Its client logs whole answers that it cannot
-/// read, with whatever passwords are in them. Its watches log each refusal, which is told once for
-/// all of a namespace. Its controllers put the object before each line, which names it itself.
+/// Quiets kube unless `RUST_LOG` names these targets. Its client logs unparsable responses,
+/// including passwords. Its watchers log every error, which we report once per namespace. Its
+/// controllers prefix each line with the object, which our lines already name.
 const DISCREET: &str =
     "kube_client::client=error,kube_runtime::watcher=error,kube_runtime::controller=warn";
 
@@ -28,7 +28,7 @@ pub fn init(format: LogFormat) -> Result<(), TryInitError> {
     let directives = std::env::var(EnvFilter::DEFAULT_ENV)
         .ok()
         .filter(|value| !value.trim().is_empty());
-    // Of two directives for one target the later counts.
+    // The last directive for a target wins.
     let filter = EnvFilter::builder().parse_lossy(format!(
         "{DISCREET},{}",
         directives.as_deref().unwrap_or("info")
@@ -50,21 +50,20 @@ pub fn init(format: LogFormat) -> Result<(), TryInitError> {
     }
 }
 
-/// Lines for people.
 fn text<S, W>(writer: W, colour: bool) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
     fmt::layer()
-        .fmt_fields(debug_fn(plain).delimited(" "))
+        .fmt_fields(debug_fn(format_field).delimited(" "))
         .with_target(false)
         .with_writer(writer)
         .with_ansi(colour)
 }
 
-/// The object, the step and its outcome are understood without their keys.
-fn plain(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> std::fmt::Result {
+/// Formats a field. The object, step, outcome and message are printed without their keys.
+fn format_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> std::fmt::Result {
     match field.name() {
         "object" | "step" => write!(writer, "{value:?}:"),
         "outcome" | "message" => write!(writer, "{value:?}"),
@@ -82,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_the_object_the_step_and_the_outcome() {
+    fn text_log_line_has_object_step_and_outcome() {
         let (log, writer) = std::io::pipe().unwrap();
         let subscriber = tracing_subscriber::registry().with(text(Arc::new(writer), false));
         tracing::subscriber::with_default(subscriber, || {

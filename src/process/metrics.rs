@@ -1,7 +1,7 @@
-//! The operator's own metrics: names that are documented, label sets that are closed.
+//! The operator's metrics, with documented names and bounded label values.
 //!
-//! A label value is a variant of an enum or a name fixed in the source, but for the namespace and
-//! name of an object that exists; those series go when the object goes.
+//! A label value is either fixed in the source or describes an existing object. The series of an
+//! object are removed when it is deleted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use rivven_fsm::{Decision, IllegalTransition, Kind, Phase};
 
 use super::clusters::{ClusterFacts, Clusters};
 use super::descriptions::{
-    BACKUPS, BLIND, BUILD, CALL_DURATION, CALLS, DURATION, ERRORS, ILLEGAL, LEADER, RECONCILES,
-    STEPS, TRANSITIONS,
+    BACKUPS, BUILD, CALL_DURATION, CALLS, DURATION, ERRORS, ILLEGAL, LEADER, RECONCILES, STEPS,
+    TRANSITIONS, UNREADABLE,
 };
 use super::objects::Objects;
 use super::topics::{TopicFacts, Topics};
@@ -49,29 +49,29 @@ macro_rules! labels {
 }
 
 labels! {
-    /// How a reconcile ended.
+    /// The outcome of a reconcile.
     Outcome {
-        /// Nothing was to do.
+        /// There was nothing to do.
         Converged => "converged",
-        /// Something was done.
+        /// A step was executed.
         Progressing => "progressing",
-        /// Something must happen first.
+        /// The next step is blocked.
         Waiting => "waiting",
         /// It failed and is retried.
         Failed => "failed",
-        /// Not this operator's business now: it is not the leader, or the object is gone.
+        /// This replica is not the leader, or the object was deleted.
         Skipped => "skipped",
     }
 }
 
 labels! {
-    /// Where the fault is.
+    /// The source of an error.
     Category {
-        /// The API server refused or did not answer.
+        /// The API server rejected a request or did not respond.
         Kubernetes => "kubernetes",
-        /// The object had changed in between.
+        /// The object was modified concurrently.
         Conflict => "conflict",
-        /// A broker refused or did not answer.
+        /// A broker rejected a request or did not respond.
         Broker => "broker",
         /// It took too long.
         Timeout => "timeout",
@@ -83,13 +83,13 @@ labels! {
 }
 
 labels! {
-    /// How a step ended.
+    /// The outcome of a step.
     StepOutcome {
         /// It was carried out.
         Done => "done",
-        /// The world was already so; nothing was written.
+        /// The state was already as desired. Nothing was written.
         Unchanged => "unchanged",
-        /// The world had moved since it was decided; nothing was written.
+        /// A conflict: the state changed after the decision. Nothing was written.
         Moved => "moved",
         /// It failed.
         Failed => "failed",
@@ -97,15 +97,15 @@ labels! {
 }
 
 labels! {
-    /// How a request to a broker ended.
+    /// The outcome of a broker request.
     CallOutcome {
-        /// It was answered.
+        /// The request succeeded.
         Ok => "ok",
-        /// The broker said no.
+        /// The broker rejected the request.
         Refused => "refused",
         /// The broker could not be reached.
         Unavailable => "unavailable",
-        /// No answer in time.
+        /// The request timed out.
         Timeout => "timeout",
     }
 }
@@ -115,7 +115,7 @@ type Counters<const N: usize> = Family<Labels<N>, Counter>;
 type Gauges = Family<Vec<(&'static str, String)>, Gauge>;
 type Histograms<const N: usize> = Family<Labels<N>, Histogram>;
 
-/// The registry, and typed ways to count. Cheap to clone.
+/// The metrics registry, with typed methods to record values. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Arc<Registry>,
@@ -133,7 +133,7 @@ struct Series {
     calls: Counters<2>,
     call_durations: Histograms<1>,
     leader: Gauge,
-    blind: Gauges,
+    unreadable: Gauges,
     backups: [Gauges; 4],
     objects: Arc<Objects>,
     topics: Arc<Topics>,
@@ -141,7 +141,7 @@ struct Series {
 }
 
 impl Metrics {
-    /// A registry of its own, with nothing counted.
+    /// Creates a registry with no recorded values.
     pub fn new(version: &str) -> Self {
         let mut registry = Registry::default();
         let series = Series {
@@ -154,14 +154,14 @@ impl Metrics {
             calls: counters(&mut registry, &CALLS),
             call_durations: histograms(&mut registry, &CALL_DURATION),
             leader: Gauge::default(),
-            blind: Gauges::default(),
+            unreadable: Gauges::default(),
             backups: Default::default(),
             objects: Arc::default(),
             topics: Arc::default(),
             clusters: Arc::default(),
         };
         registry.register(LEADER.name, LEADER.help, series.leader.clone());
-        registry.register(BLIND.name, BLIND.help, series.blind.clone());
+        registry.register(UNREADABLE.name, UNREADABLE.help, series.unreadable.clone());
         for (metric, family) in BACKUPS.iter().zip(&series.backups) {
             registry.register(metric.name, metric.help, family.clone());
         }
@@ -176,7 +176,7 @@ impl Metrics {
         }
     }
 
-    /// A reconcile has ended.
+    /// Records the outcome and duration of a reconcile.
     pub fn reconciled(&self, kind: Kind, outcome: Outcome, took: Duration) {
         let kind = ("kind", kind.as_str());
         self.series
@@ -189,7 +189,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// A reconcile has failed.
+    /// Counts a failed reconcile.
     pub fn failed(&self, kind: Kind, category: Category) {
         self.series
             .errors
@@ -197,12 +197,12 @@ impl Metrics {
             .inc();
     }
 
-    /// Where an object stands now; what was said of it before is replaced.
+    /// Replaces the phase, conditions and blocking reasons of an object.
     pub fn object<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
         self.series.objects.set(kind, namespace, name, decision);
     }
 
-    /// An object is gone, and its series with it.
+    /// Removes the series of a deleted object.
     pub fn forget(&self, kind: Kind, namespace: &str, name: &str) {
         self.series.objects.remove(kind, namespace, name);
         if kind == Kind::Topic {
@@ -218,7 +218,7 @@ impl Metrics {
         }
     }
 
-    /// What the last backup has that succeeded.
+    /// Records the last successful backup.
     pub fn backup(&self, namespace: &str, name: &str, last: &Success) {
         let until = u64::try_from(last.until.timestamp()).unwrap_or_default();
         let values = [until, last.records, last.bytes, last.gaps];
@@ -229,17 +229,17 @@ impl Metrics {
         }
     }
 
-    /// What is known of a cluster; what was known before is replaced.
+    /// Replaces the metric values of a cluster.
     pub fn cluster(&self, namespace: &str, name: &str, facts: ClusterFacts) {
         self.series.clusters.set(namespace, name, facts);
     }
 
-    /// How a topic was read back.
+    /// Replaces the metric values of a topic.
     pub fn topic(&self, namespace: &str, name: &str, facts: TopicFacts) {
         self.series.topics.set(namespace, name, facts);
     }
 
-    /// An object has changed its phase.
+    /// Counts a phase transition.
     pub fn transition(&self, kind: Kind, from: Option<Phase>, to: Phase) {
         self.series
             .transitions
@@ -247,7 +247,7 @@ impl Metrics {
             .inc();
     }
 
-    /// A change of phase was refused.
+    /// Counts a rejected phase transition.
     pub fn illegal_transition(&self, refused: &IllegalTransition) {
         self.series
             .illegal
@@ -255,7 +255,7 @@ impl Metrics {
             .inc();
     }
 
-    /// A step has ended. `step` is the name of a step, never anything read from an object.
+    /// Counts a step. `step` is a fixed name, never a value from an object.
     pub fn step(&self, kind: Kind, step: &'static str, outcome: StepOutcome) {
         let labels = [
             ("kind", kind.as_str()),
@@ -265,8 +265,7 @@ impl Metrics {
         self.series.steps.get_or_create(&labels).inc();
     }
 
-    /// A request to a broker has ended. `operation` is the name of a request, never anything a
-    /// broker said.
+    /// Records a broker request. `operation` is a fixed name, never text from a broker.
     pub fn broker_call(&self, operation: &'static str, outcome: CallOutcome, took: Duration) {
         let operation = ("operation", operation);
         self.series
@@ -279,23 +278,23 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// Whether this replica is the leader.
+    /// Records whether this replica is the leader.
     pub fn set_leader(&self, leads: bool) {
         self.series.leader.set(leads.into());
     }
 
-    /// What cannot be read, by namespace and kind; all else can.
-    pub fn unreadable(&self, unread: impl Iterator<Item = (String, String)>) {
-        self.series.blind.clear();
-        for (namespace, kind) in unread {
+    /// Replaces the set of unreadable resources, given by namespace and kind.
+    pub fn unreadable(&self, kinds: impl Iterator<Item = (String, String)>) {
+        self.series.unreadable.clear();
+        for (namespace, kind) in kinds {
             self.series
-                .blind
+                .unreadable
                 .get_or_create(&vec![("namespace", namespace), ("kind", kind)])
                 .set(1);
         }
     }
 
-    /// Everything, as [`CONTENT_TYPE`].
+    /// Encodes all metrics as [`CONTENT_TYPE`].
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         encode(&mut text, &self.registry)?;
@@ -329,7 +328,7 @@ fn counters<const N: usize>(registry: &mut Registry, metric: &Description) -> Co
     family
 }
 
-/// From a reconcile that touches only caches to one that waits for a broker's timeout.
+/// The buckets range from a cache-only reconcile to one that waits for a broker timeout.
 fn buckets() -> Histogram {
     Histogram::new([0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0])
 }

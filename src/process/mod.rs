@@ -1,13 +1,12 @@
 //! The operator as a process: command line, leadership, health, metrics, logs, and shutdown.
 //!
-//! Nothing here knows what a reconcile does. The wiring is `main`'s:
+//! These modules are independent of the reconcile logic. `main` wires them together:
 //!
 //! 1. [`cli::Cli::parse`](clap::Parser::parse), [`logging::init`], [`shutdown::Stop::on_signals`];
 //! 2. [`server::bind`] twice, then [`server::serve_health`] and [`server::serve_metrics`];
-//! 3. [`leader::Elector::run`] beside the controllers, which ask [`leader::Leadership::rights`]
-//!    before each write;
-//! 4. on a signal: the controllers drain, then the elector is told to stop and releases the Lease,
-//!    then exit.
+//! 3. [`leader::Elector::run`] alongside the controllers, which check
+//!    [`leader::Leadership::rights`] before each write;
+//! 4. on a signal, the controllers drain, the elector releases the Lease, and the process exits.
 
 pub mod cli;
 pub mod client;

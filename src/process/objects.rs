@@ -1,6 +1,5 @@
-//! The series of each object, made anew at each scrape: so every scrape has exactly one phase of an
-//! object, and what belongs to an object that is gone is gone with it. There may be thousands of
-//! objects, so nothing is shown that does not hold.
+//! Per-object metrics, built at each scrape, so that an object has exactly one phase and a deleted
+//! one leaves no series. Zero values are omitted, because there may be thousands of objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,38 +17,38 @@ use super::descriptions::{BLOCKED, CONDITION, PHASE};
 type Key = (Kind, String, String);
 
 #[derive(Debug, Default)]
-pub(super) struct Objects(Mutex<BTreeMap<Key, Standing>>);
+pub(super) struct Objects(Mutex<BTreeMap<Key, State>>);
 
 #[derive(Debug)]
-struct Standing {
+struct State {
     phase: Phase,
     blocked: BTreeSet<Reason>,
-    /// Those that call for somebody.
+    /// The conditions that need attention.
     conditions: Vec<(ConditionType, ConditionStatus, Reason)>,
 }
 
 impl Objects {
     pub(super) fn set<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
-        let calls = decision.conditions.iter().filter(|condition| {
+        let abnormal = decision.conditions.iter().filter(|condition| {
             condition
                 .kind
                 .calm()
                 .is_some_and(|calm| calm != condition.status)
         });
-        let standing = Standing {
+        let state = State {
             phase: decision.phase,
             blocked: decision
                 .blocked_by
                 .iter()
                 .map(|blocked| blocked.reason)
                 .collect(),
-            conditions: calls
+            conditions: abnormal
                 .map(|condition| (condition.kind, condition.status, condition.reason))
                 .collect(),
         };
         self.0
             .lock()
-            .insert((kind, namespace.to_owned(), name.to_owned()), standing);
+            .insert((kind, namespace.to_owned(), name.to_owned()), state);
     }
 
     pub(super) fn remove(&self, kind: Kind, namespace: &str, name: &str) {
@@ -67,21 +66,18 @@ impl Collector for Objects {
         }
         let mut phases =
             encoder.encode_descriptor(PHASE.name, PHASE.help, None, MetricType::Gauge)?;
-        for (key, standing) in objects.iter() {
-            gauge(&mut phases, key, &[("phase", standing.phase.as_str())])?;
+        for (key, state) in objects.iter() {
+            gauge(&mut phases, key, &[("phase", state.phase.as_str())])?;
         }
-        if objects
-            .values()
-            .any(|standing| !standing.conditions.is_empty())
-        {
+        if objects.values().any(|state| !state.conditions.is_empty()) {
             let mut conditions = encoder.encode_descriptor(
                 CONDITION.name,
                 CONDITION.help,
                 None,
                 MetricType::Gauge,
             )?;
-            for (key, standing) in objects.iter() {
-                for (condition, status, reason) in &standing.conditions {
+            for (key, state) in objects.iter() {
+                for (condition, status, reason) in &state.conditions {
                     let labels = [
                         ("type", condition.as_str()),
                         ("status", status.as_str()),
@@ -91,14 +87,11 @@ impl Collector for Objects {
                 }
             }
         }
-        if objects
-            .values()
-            .any(|standing| !standing.blocked.is_empty())
-        {
+        if objects.values().any(|state| !state.blocked.is_empty()) {
             let mut blocked =
                 encoder.encode_descriptor(BLOCKED.name, BLOCKED.help, None, MetricType::Gauge)?;
-            for (key, standing) in objects.iter() {
-                for reason in &standing.blocked {
+            for (key, state) in objects.iter() {
+                for reason in &state.blocked {
                     gauge(&mut blocked, key, &[("reason", reason.as_str())])?;
                 }
             }

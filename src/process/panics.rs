@@ -1,4 +1,4 @@
-//! A panic in a reconcile is caught. Any other panic ends the process, so that Kubernetes restarts it.
+//! A panic in a reconcile is caught. Any other ends the process, so that Kubernetes restarts it.
 
 use std::panic::AssertUnwindSafe;
 
@@ -16,9 +16,9 @@ tokio::task_local! {
 /// Ends the process at every panic outside a reconcile. Tokio would end only the task, and the
 /// operator would go on without its leader election or a watch.
 pub fn exit_unless_caught() {
-    let print = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        print(panic);
+        default_hook(panic);
         if CATCHING.try_with(|()| ()).is_err() {
             std::process::exit(EXIT_CODE);
         }
@@ -40,15 +40,15 @@ pub(crate) async fn catch<T>(work: impl Future<Output = T>) -> Result<T, String>
     })
 }
 
-/// Panics if the annotation of an object asks for it.
+/// Panics if the object's test annotation requests it.
 #[allow(clippy::panic, reason = "tests of the release build need a panic")]
 pub(crate) fn inject(meta: &ObjectMeta) {
     const TEST_PANIC: &str = "rivven.io/test-panic";
-    let asked = meta
+    let value = meta
         .annotations
         .as_ref()
         .and_then(|all| all.get(TEST_PANIC));
-    match asked.map(String::as_str) {
+    match value.map(String::as_str) {
         Some("reconcile") => panic!("{TEST_PANIC} is set"),
         Some("task") => drop(tokio::spawn(async { panic!("{TEST_PANIC} is set") })),
         _ => {}

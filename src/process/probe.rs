@@ -1,5 +1,4 @@
-//! One GET, for `rivven-operator probe`. The image has nothing but the operator in it, no shell and
-//! no `wget`, so the chart's test asks with the operator itself.
+//! The HTTP GET of `rivven-operator probe`, for the chart's test. The image has no shell or `wget`.
 
 use std::time::Duration;
 
@@ -11,41 +10,41 @@ use hyper_util::rt::TokioExecutor;
 
 use crate::errors::cause;
 
-/// Why the answer was not a success.
+/// A failed probe.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
-    /// Nobody answered.
+    /// The connection failed.
     #[error("{url}: {cause}")]
     Unreachable {
-        /// What was asked.
+        /// The requested URL.
         url: Uri,
-        /// What happened.
+        /// The root cause.
         cause: String,
     },
-    /// Nobody answered in time.
+    /// The request timed out.
     #[error("{0}: no answer in time")]
     Timeout(Uri),
-    /// The answer was no success.
+    /// The response status was not 2xx.
     #[error("{url}: {status}")]
     Status {
-        /// What was asked.
+        /// The requested URL.
         url: Uri,
-        /// What was answered.
+        /// The response status.
         status: StatusCode,
     },
 }
 
-/// Succeeds if `url` answers with a 2xx status within `limit`.
+/// Succeeds if `url` responds with a 2xx status within `limit`.
 pub async fn probe(url: Uri, limit: Duration) -> Result<(), ProbeError> {
     let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
-    let Ok(answer) = tokio::time::timeout(limit, client.get(url.clone())).await else {
+    let Ok(response) = tokio::time::timeout(limit, client.get(url.clone())).await else {
         return Err(ProbeError::Timeout(url));
     };
-    match answer {
-        Ok(answer) if answer.status().is_success() => Ok(()),
-        Ok(answer) => Err(ProbeError::Status {
+    match response {
+        Ok(response) if response.status().is_success() => Ok(()),
+        Ok(response) => Err(ProbeError::Status {
             url,
-            status: answer.status(),
+            status: response.status(),
         }),
         Err(error) => Err(ProbeError::Unreachable {
             url,

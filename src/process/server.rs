@@ -1,5 +1,4 @@
-//! Two tiny HTTP servers: one for probes, one for metrics, so that a network policy can tell them
-//! apart.
+//! HTTP servers for probes and metrics, on two ports so that a network policy can separate them.
 
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -22,14 +21,13 @@ use super::health::Health;
 use super::metrics::{self, Metrics};
 use super::shutdown::Stop;
 
-/// More than any kubelet and Prometheus open; a scanner cannot use up the file descriptors that the
-/// API client needs.
-const CONNECTIONS: usize = 64;
+/// Ample for kubelet and Prometheus, but a scanner cannot exhaust the process's file descriptors.
+const MAX_CONNECTIONS: usize = 64;
 
-/// A client that says nothing gives its place away.
-const HEADERS_WITHIN: Duration = Duration::from_secs(5);
+/// An idle client is disconnected after this time, which frees its permit.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Response<Full<Bytes>>;
+type Reply = Response<Full<Bytes>>;
 
 /// Opens the socket, so that a port in use is an error at the start.
 pub async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
@@ -52,7 +50,7 @@ pub async fn serve_health(listener: TcpListener, health: Health, stop: Stop) {
 pub async fn serve_metrics(listener: TcpListener, metrics: Metrics, stop: Stop) {
     serve(listener, stop, move |path| match path {
         "/metrics" => Some(match metrics.encode() {
-            Ok(body) => answer(StatusCode::OK, metrics::CONTENT_TYPE, body),
+            Ok(body) => reply(StatusCode::OK, metrics::CONTENT_TYPE, body),
             Err(_) => text(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the metrics could not be encoded\n",
@@ -63,7 +61,7 @@ pub async fn serve_metrics(listener: TcpListener, metrics: Metrics, stop: Stop) 
     .await;
 }
 
-fn readiness(health: &Health) -> Answer {
+fn readiness(health: &Health) -> Reply {
     let (status, first) = if health.is_ready() {
         (StatusCode::OK, "ok")
     } else {
@@ -76,15 +74,15 @@ fn readiness(health: &Health) -> Answer {
     text(status, lines.map(|line| line + "\n").collect::<String>())
 }
 
-fn liveness(health: &Health) -> Answer {
+fn liveness(health: &Health) -> Reply {
     let stuck = health.stuck();
     if stuck.is_empty() {
         return text(StatusCode::OK, "ok\n");
     }
     let lines = stuck
         .into_iter()
-        .fold(String::new(), |mut lines, (name, silence)| {
-            let _ = writeln!(lines, "{name}: no sign of life for {} s", silence.as_secs());
+        .fold(String::new(), |mut lines, (name, elapsed)| {
+            let _ = writeln!(lines, "{name}: no sign of life for {} s", elapsed.as_secs());
             lines
         });
     text(StatusCode::SERVICE_UNAVAILABLE, lines)
@@ -93,19 +91,18 @@ fn liveness(health: &Health) -> Answer {
 async fn serve(
     listener: TcpListener,
     stop: Stop,
-    route: impl Fn(&str) -> Option<Answer> + Send + Sync + 'static,
+    route: impl Fn(&str) -> Option<Reply> + Send + Sync + 'static,
 ) {
-    let (route, places) = (Arc::new(route), Arc::new(Semaphore::new(CONNECTIONS)));
+    let (route, permits) = (Arc::new(route), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
     let accept = async {
         loop {
-            let Ok(place) = places.clone().acquire_owned().await else {
+            let Ok(permit) = permits.clone().acquire_owned().await else {
                 return;
             };
             let stream = match listener.accept().await {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    // Out of file descriptors, or a client that left in between: neither is a
-                    // reason to end.
+                    // Running out of file descriptors and aborted connections are transient.
                     tracing::warn!(%error, "a connection could not be accepted");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
@@ -113,8 +110,8 @@ async fn serve(
             };
             let route = route.clone();
             tokio::spawn(async move {
-                converse(stream, &*route).await;
-                drop(place);
+                handle(stream, &*route).await;
+                drop(permit);
             });
         }
     };
@@ -124,13 +121,13 @@ async fn serve(
     }
 }
 
-async fn converse(stream: TcpStream, route: &(impl Fn(&str) -> Option<Answer> + Sync)) {
+async fn handle(stream: TcpStream, route: &(impl Fn(&str) -> Option<Reply> + Sync)) {
     let service = service_fn(async |request: Request<Incoming>| {
         Ok::<_, Infallible>(respond(&request, route))
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADERS_WITHIN)
+        .header_read_timeout(HEADER_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {
@@ -138,7 +135,7 @@ async fn converse(stream: TcpStream, route: &(impl Fn(&str) -> Option<Answer> + 
     }
 }
 
-fn respond<B>(request: &Request<B>, route: &impl Fn(&str) -> Option<Answer>) -> Answer {
+fn respond<B>(request: &Request<B>, route: &impl Fn(&str) -> Option<Reply>) -> Reply {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n");
         refused
@@ -149,15 +146,15 @@ fn respond<B>(request: &Request<B>, route: &impl Fn(&str) -> Option<Answer>) -> 
     route(request.uri().path()).unwrap_or_else(|| text(StatusCode::NOT_FOUND, "not found\n"))
 }
 
-fn text(status: StatusCode, body: impl Into<Bytes>) -> Answer {
-    answer(status, "text/plain; charset=utf-8", body)
+fn text(status: StatusCode, body: impl Into<Bytes>) -> Reply {
+    reply(status, "text/plain; charset=utf-8", body)
 }
 
-fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
-    let mut answer = Response::new(Full::new(body.into()));
-    *answer.status_mut() = status;
-    answer
+fn reply(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Reply {
+    let mut reply = Response::new(Full::new(body.into()));
+    *reply.status_mut() = status;
+    reply
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    answer
+    reply
 }

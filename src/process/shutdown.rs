@@ -1,4 +1,4 @@
-//! The way out: from a signal to the end of the process within [`GRACE`].
+//! Graceful shutdown: the process exits within [`GRACE`] of a signal.
 
 use std::future::Future;
 use std::io;
@@ -7,37 +7,35 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// How long the process may take from the signal to its end.
+/// The maximum time from the signal to the exit.
 pub const GRACE: Duration = Duration::from_secs(5);
 
-/// How long the controllers may take to finish what they have begun; the rest of [`GRACE`] is for
-/// the Lease.
+/// The time for running reconciles to finish. The rest of [`GRACE`] is for releasing the Lease.
 pub const DRAIN: Duration = Duration::from_secs(3);
 
-/// Somebody may be asked to stop. Cheap to clone; every clone sees the same request.
+/// The receiver of a stop request. Cheap to clone; every clone sees the same request.
 #[derive(Clone, Debug)]
 pub struct Stop(watch::Receiver<bool>);
 
-/// Asks the holders of a [`Stop`] to stop; so does dropping it.
+/// The sender of a stop request. Dropping it also requests the stop.
 #[derive(Debug)]
 pub struct Stopper(watch::Sender<bool>);
 
-/// A request to stop and those who wait for it.
+/// Creates a connected [`Stopper`] and [`Stop`].
 pub fn pair() -> (Stopper, Stop) {
     let (sender, receiver) = watch::channel(false);
     (Stopper(sender), Stop(receiver))
 }
 
 impl Stopper {
-    /// Asks. Asking twice is asking once.
+    /// Requests the stop. Idempotent.
     pub fn stop(&self) {
         self.0.send_replace(true);
     }
 }
 
 impl Stop {
-    /// Stops at SIGTERM or SIGINT. The handlers are in place when this returns, so no signal is
-    /// missed afterwards.
+    /// Stops on SIGTERM or SIGINT. The handlers are installed before this returns.
     pub fn on_signals() -> io::Result<Self> {
         let (mut terminate, mut interrupt) = (
             signal(SignalKind::terminate())?,
@@ -55,34 +53,34 @@ impl Stop {
         Ok(stop)
     }
 
-    /// Whether the request was made.
+    /// Returns true if the stop was requested.
     pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 
     /// Waits for the request.
     pub async fn requested(&self) {
-        // An error says that nobody is left to ask: that is the end as well.
-        let _ = self.0.clone().wait_for(|asked| *asked).await;
+        // An error means that the `Stopper` was dropped, which also requests the stop.
+        let _ = self.0.clone().wait_for(|stopped| *stopped).await;
     }
 
-    /// From the request on, gives `work` no more than `limit`; `None` if that was not enough.
+    /// Runs `work` until at most `limit` after the stop request. Returns `None` on timeout.
     pub async fn drain<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let late = async {
+        let deadline = async {
             self.requested().await;
             tokio::time::sleep(limit).await;
         };
         tokio::select! {
             done = work => Some(done),
-            () = late => None,
+            () = deadline => None,
         }
     }
 }
 
-/// Ends the process `limit` after `stop` was asked for, whatever the tasks are doing.
+/// Exits the process `limit` after the stop request, whatever the tasks are doing.
 ///
-/// A thread of its own keeps the time: a task that blocks its worker, or one that the runtime waits
-/// for at its end, would keep a timer from firing.
+/// Uses a dedicated thread, because a task that blocks its worker or the runtime's shutdown would
+/// keep a Tokio timer from firing.
 pub fn enforce(stop: &Stop, limit: Duration) {
     let stop = stop.clone();
     tokio::spawn(async move {

@@ -1,5 +1,4 @@
-//! The series of each topic, made anew at each scrape: what was read back of it, with the labels
-//! that its users gave it.
+//! Per-topic metrics with the labels from `spec.topicLabels`, built at each scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,30 +15,30 @@ use super::descriptions::{
 use crate::api::RivvenTopic;
 use crate::broker::TopicState;
 
-/// How many characters of a user's label are shown, as each scrape has it up to four times.
-const SHOWN: usize = 128;
+/// Custom labels are truncated, because each scrape repeats them up to four times.
+const MAX_LABEL_CHARS: usize = 128;
 
-/// What was read back of a topic.
+/// The last observed state of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicFacts {
     /// Its name at the broker.
     pub topic: String,
     /// Number of partitions.
     pub partitions: u32,
-    /// Replicas of a partition, where brokers replicate.
+    /// The replication factor, if the brokers support replication.
     pub replicas: Option<u32>,
-    /// The least number of them in sync, where brokers replicate.
+    /// The smallest number of in-sync replicas, if the brokers support replication.
     pub in_sync: Option<u32>,
-    /// Records, where the broker tells them.
+    /// The number of records, if the broker reports it.
     pub records: Option<u64>,
-    /// `spec.topicLabels`, cut.
+    /// `spec.topicLabels`, truncated.
     pub labels: BTreeMap<String, String>,
 }
 
 impl TopicFacts {
-    /// What the broker said of the topic that an object is about.
+    /// Collects the metric values from a RivvenTopic and the state that the broker reported.
     pub fn of(topic: &RivvenTopic, state: &TopicState) -> Self {
-        let cut = |text: &String| text.chars().take(SHOWN).collect();
+        let truncate = |text: &String| text.chars().take(MAX_LABEL_CHARS).collect();
         Self {
             topic: topic.topic_name(),
             partitions: state.partitions,
@@ -50,7 +49,7 @@ impl TopicFacts {
                 .spec
                 .topic_labels
                 .iter()
-                .map(|(key, value)| (cut(key), cut(value)))
+                .map(|(key, value)| (truncate(key), truncate(value)))
                 .collect(),
         }
     }
@@ -94,7 +93,7 @@ impl Collector for Topics {
             &TOPIC_IN_SYNC,
             &TOPIC_RECORDS,
         ] {
-            // A metric without a series has no place in a scrape.
+            // Omit metrics that have no series.
             if topics.values().all(|facts| facts.value(metric).is_none()) {
                 continue;
             }
@@ -113,13 +112,13 @@ impl Collector for Topics {
                     .iter()
                     .map(|(key, value)| ((*key).to_owned(), value.as_str()))
                     .collect();
-                // Two of a user's keys may be one to Prometheus, which takes nothing of a scrape
-                // with a label twice.
-                let mut users = BTreeMap::new();
+                // Sanitized keys can collide, and Prometheus rejects a scrape with a duplicate
+                // label.
+                let mut custom = BTreeMap::new();
                 for (key, value) in &facts.labels {
-                    users.entry(label(key)).or_insert(value.as_str());
+                    custom.entry(label(key)).or_insert(value.as_str());
                 }
-                labels.extend(users);
+                labels.extend(custom);
                 ConstGauge::new(value).encode(series.encode_family(&labels)?)?;
             }
         }
@@ -127,7 +126,7 @@ impl Collector for Topics {
     }
 }
 
-/// A user's label as Prometheus takes its name, apart from those that the operator gives.
+/// Sanitizes a custom key for Prometheus. The prefix separates it from the operator's labels.
 fn label(key: &str) -> String {
     let plain = key
         .chars()

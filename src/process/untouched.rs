@@ -1,8 +1,7 @@
-//! Whether no operator has ever written on a custom resource: then no earlier leader can have work
-//! left.
+//! Detects a first start: no operator has written to a custom resource, so none has work in flight.
 //!
-//! An operator writes its finalizer or an annotation on a custom resource, or a phase into its
-//! status, before it makes anything for it.
+//! An operator writes its finalizer, an annotation or a status phase to a custom resource before it
+//! creates anything for it.
 
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -15,13 +14,13 @@ use serde::de::IgnoredAny;
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
 use crate::names;
 
-/// How many objects of each kind are looked at. Where there are more, nobody minds ten seconds.
-const FEW: u32 = 20;
+/// The list limit per kind. With more objects, the new leader simply waits ten seconds.
+const MAX_OBJECTS: u32 = 20;
 
-/// Whether nothing in these namespaces (`None`: all) was ever written on. What cannot be read may
-/// have been.
+/// Returns true if no operator has written to a custom resource in these namespaces (`None` means
+/// all). Returns false if a list fails.
 pub async fn untouched(client: Client, scopes: Vec<Option<String>>) -> bool {
-    let looks = scopes.iter().map(|scope| {
+    let checks = scopes.iter().map(|scope| {
         let (client, scope) = (&client, scope.as_deref());
         async move {
             tokio::join!(
@@ -33,29 +32,29 @@ pub async fn untouched(client: Client, scopes: Vec<Option<String>>) -> bool {
             ) == (true, true, true, true, true)
         }
     });
-    join_all(looks).await.into_iter().all(|new| new)
+    join_all(checks).await.into_iter().all(|new| new)
 }
 
 async fn are_new<K: Resource<DynamicType = ()>>(client: &Client, scope: Option<&str>) -> bool {
-    let page = ListParams::default().limit(FEW);
+    let page = ListParams::default().limit(MAX_OBJECTS);
     let Ok(request) = Request::new(K::url_path(&(), scope)).list(&page) else {
         return false;
     };
-    match client.request::<ObjectList<Outline>>(request).await {
+    match client.request::<ObjectList<Partial>>(request).await {
         Ok(found) => {
             let has_more = found
                 .metadata
                 .continue_
                 .is_some_and(|rest| !rest.is_empty());
-            !has_more && found.items.iter().all(Outline::is_new)
+            !has_more && found.items.iter().all(Partial::is_new)
         }
         Err(_) => false,
     }
 }
 
-/// What an operator writes on a custom resource, whatever else it says.
+/// The parts of a custom resource that an operator writes.
 #[derive(Clone, Deserialize)]
-struct Outline {
+struct Partial {
     metadata: ObjectMeta,
     #[serde(default)]
     status: Status,
@@ -66,9 +65,8 @@ struct Status {
     phase: Option<IgnoredAny>,
 }
 
-impl Outline {
-    /// Users write annotations of ours, too. Which of them does not matter: at worst it costs ten
-    /// seconds.
+impl Partial {
+    /// Annotations that users set with our prefix count too. At worst that costs ten seconds.
     fn is_new(&self) -> bool {
         let mut annotations = self.metadata.annotations.iter().flatten();
         let mut finalizers = self.metadata.finalizers.iter().flatten();

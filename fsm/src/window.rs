@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said_and_never_opens() {
+    fn invalid_window_is_reported_and_never_opens() {
         for (wrong, names) in [
             (window("every night", "UTC", 60), "cron"),
             (window("0 0 2 * * *", "UTC", 60), "five"),

@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_move_the_cursor_or_colour_the_screen_is_shown_and_not_done() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(
             plain("a\u{1b}[2Jb\nc\u{7}\u{202e}d\u{9b}1m"),
             r"a\u{1b}[2Jb c\u{7}\u{202e}d\u{9b}1m"

@@ -89,7 +89,7 @@ async fn run(world: &World<Fleet>, name: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_made_once_is_never_made_again() {
+async fn one_time_backup_never_runs_again() {
     let mut world = begun(&json!({}), saved(12, 0)).await;
     is(&world, "Ready", "AsWanted");
     let told = status(&world);
@@ -212,7 +212,7 @@ async fn kubernetes_makes_those_by_schedule_and_the_operator_tells() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_refused_or_missing_is_told_and_nothing_is_made() {
+async fn invalid_spec_or_missing_secret_is_reported_and_creates_no_job() {
     let archive = json!({ "url": "s3://archive/x", "secretName": "keys" });
     let spec = json!({ "schedule": "every night", "destination": archive });
     let world = begun(&spec, saved(1, 0)).await;

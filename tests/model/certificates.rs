@@ -157,7 +157,7 @@ async fn clients_are_who_their_certificate_says_and_the_operator_shows_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_used_is_said_and_nothing_is_started_with_it() {
+async fn missing_or_invalid_certificate_is_reported_and_starts_no_broker() {
     let mut world = World::<Clustered>::new(1);
     world.start(|_| {});
     let ca = authority("ca");

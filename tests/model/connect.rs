@@ -614,7 +614,7 @@ async fn a_source_that_ends_by_itself_runs_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_wanted_any_more_does_not_stay() {
+async fn unused_service_monitor_service_and_secret_data_are_removed() {
     let mut world = World::<Fleet>::new(1);
     let monitors = Kind {
         status: false,
@@ -687,7 +687,7 @@ async fn what_is_not_wanted_any_more_does_not_stay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_every_object_inherits_comes_and_goes() {
+async fn inherited_metadata_is_added_to_and_removed_from_every_object() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     let data = json!({ "password": "aHVudGVyMg==" });
@@ -788,7 +788,7 @@ async fn a_secret_that_is_gone_is_not_told_by_the_worker_that_still_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_admission_policy_alters_is_written_once() {
+async fn object_mutated_by_an_admission_policy_is_written_once() {
     let mut world = World::<Fleet>::new(1);
     let from = |registry: &'static str| {
         move |object: &mut Value| {

@@ -171,7 +171,7 @@ async fn an_ingress_comes_and_goes_and_keeps_the_class_it_was_given() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_ours_is_said_and_left_alone() {
+async fn foreign_service_is_reported_and_left_unchanged() {
     let world = serving::<Fleet>(&json!({ "replicas": 1 })).await;
     // One without our labels, of a name that will be needed; and one that only pretends to be ours.
     let foreign = |name: &str, labels: Value| {
@@ -232,7 +232,7 @@ async fn brokers_that_come_get_one_and_those_that_leave_keep_theirs_until_they_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_lets_be_made_for_them_is_said_and_holds_no_broker_up() {
+async fn forbidden_ingress_is_reported_and_does_not_block_brokers() {
     let mut world = World::<Clustered>::new(1);
     let session = world.start(|_| {});
     world

@@ -49,7 +49,7 @@ fn order(world: &World<Clustered>) -> (Vec<String>, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_restarts_while_the_replica_of_another_lags() {
+async fn rollout_waits_while_a_replica_lags() {
     let world = serving().await;
     let (followers, _) = order(&world);
     world

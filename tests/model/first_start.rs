@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const TOPICS: &str = "rivventopics.rivven.io";
 
 #[tokio::test(start_paused = true)]
-async fn it_makes_objects_and_leaves_brokers_alone_until_no_other_can_be_writing() {
+async fn first_start_creates_objects_but_defers_broker_writes_until_sole_leader() {
     let mut world = World::<Fleet>::new(1);
     let alone_from = Instant::now() + Duration::from_mins(1);
     world.may_write = Arc::new(move || {
@@ -52,7 +52,7 @@ async fn it_makes_objects_and_leaves_brokers_alone_until_no_other_can_be_writing
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_operator_ever_wrote_on_is_told_from_what_is_new() {
+async fn first_start_is_detected_by_unreconciled_objects() {
     let mut world = World::<Fleet>::new(1);
     let client = world.sim.client("looking");
     let is_new = |scopes: &[Option<&str>]| {

@@ -74,7 +74,7 @@ fn same(reference: &Played, run: &Played, what: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_at_any_write_forms_one_cluster() {
+async fn crash_at_any_write_forms_one_cluster() {
     let reference = play(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.writes {
@@ -97,7 +97,7 @@ async fn oracle_1_a_crash_at_any_write_forms_one_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_2_a_crash_or_a_lost_reply_at_any_call_forms_one_cluster() {
+async fn crash_or_a_lost_reply_at_any_call_forms_one_cluster() {
     let reference = play(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.calls {
@@ -120,7 +120,7 @@ async fn oracle_2_a_crash_or_a_lost_reply_at_any_call_forms_one_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_3_a_view_of_the_past_forms_nothing_twice_and_undoes_nothing() {
+async fn stale_reads_do_not_repeat_or_undo_formation() {
     let reference = play(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for behind in [1, 2, 3, 5, 8, 13, 21, 34] {
@@ -182,7 +182,7 @@ fn ended_as(reference: &Played, world: &World<Clustered>, what: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_4_any_watch_event_may_be_lost() {
+async fn any_watch_event_may_be_lost() {
     let reference = play(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.events {
@@ -200,7 +200,7 @@ async fn oracle_4_any_watch_event_may_be_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_6_at_rest_nothing_is_written_and_after_each_disturbance_it_is_whole_again() {
+async fn idle_cluster_causes_no_writes_and_recovers_from_restarts() {
     let mut world = World::<Clustered>::new(1);
     let mut session = world.start(|_| {});
     world.sim.apply(three());

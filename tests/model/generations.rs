@@ -180,7 +180,7 @@ async fn a_restart_that_somebody_asks_for_brings_the_newest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_restarts_nobody_brings_nothing() {
+async fn change_without_restart_keeps_the_old_pod_template() {
     let world = upgraded::<Fleet>(ALONE).await;
     let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));
     change(&world, &json!({ "metrics": { "enabled": false } }));

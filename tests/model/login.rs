@@ -58,7 +58,7 @@ fn applied(world: &World<Clustered>, topic: &str) -> (Value, Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_logs_in_may_work_and_a_password_is_rotated() {
+async fn login_is_enforced_and_a_password_is_rotated() {
     let mut world = World::<Clustered>::new(1);
     world.start(|_| {});
     apply(&world);

@@ -173,7 +173,7 @@ async fn restart_by_template(world: &World<Clustered>, template: &Value) -> Vec<
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_write_on_a_pod_template_stays_and_restarts_nobody_twice() {
+async fn foreign_pod_template_annotations_are_kept_without_a_second_restart() {
     let mut world = World::<Clustered>::new(1);
     world.start(|_| {});
     world.sim.apply(three());
@@ -226,7 +226,7 @@ async fn a_change_that_restarts_nobody_is_written_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_wrote_is_also_on_the_stateful_set_that_replaces_theirs() {
+async fn foreign_fields_survive_stateful_set_replacement() {
     let mut world = World::<Clustered>::new(1);
     world.start(|_| {});
     world.sim.apply(three());

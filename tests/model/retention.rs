@@ -65,7 +65,7 @@ fn warnings(sim: &Sim) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_expired_goes_and_nothing_younger_also_when_the_broker_has_forgotten() {
+async fn only_expired_records_are_deleted_also_after_a_broker_restart() {
     let world = world(Some("ManagedTopics")).await;
     world.fleet.put(
         "data-rivven-x-0",
@@ -120,7 +120,7 @@ async fn what_expired_goes_and_nothing_younger_also_when_the_broker_has_forgotte
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_no_longer_refer_to_the_cluster_shortens_nothing() {
+async fn topic_in_a_disallowed_namespace_cannot_shorten_retention() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     let storage = json!({ "size": "10Gi", "deleteExpired": "ManagedTopics" });
@@ -362,7 +362,7 @@ async fn a_size_that_is_lowered_is_told_before_it_counts() {
 
 /// Clusters and topics of the first release carry its defaults, spelled out.
 #[tokio::test(start_paused = true)]
-async fn nobody_loses_records_by_a_default_that_an_earlier_release_stored() {
+async fn defaults_stored_by_an_earlier_release_lose_no_records() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     let config = json!({ "logRetentionHours": 168, "logRetentionBytes": -1, "logSegmentBytes": 1_073_741_824 });

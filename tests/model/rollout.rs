@@ -118,7 +118,7 @@ async fn each_broker_is_restarted_once_and_the_writes_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_at_any_write_rolls_each_broker_once() {
+async fn crash_at_any_write_rolls_each_broker_once() {
     let reference = roll(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.writes {
@@ -141,7 +141,7 @@ async fn oracle_1_a_crash_at_any_write_rolls_each_broker_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_2_a_crash_or_a_lost_reply_at_any_call_rolls_each_broker_once() {
+async fn crash_or_a_lost_reply_at_any_call_rolls_each_broker_once() {
     let reference = roll(|_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.calls {

@@ -228,23 +228,22 @@ async fn crash_at_any_write(fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_before_any_write_ends_with_the_same_brokers_and_every_record() {
+async fn crash_before_any_write_ends_with_the_same_brokers_and_every_record() {
     crash_at_any_write(Fault::CutBefore).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_after_any_write_ends_with_the_same_brokers_and_every_record() {
+async fn crash_after_any_write_ends_with_the_same_brokers_and_every_record() {
     crash_at_any_write(Fault::CutAfter).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_reply_that_is_lost_at_any_write_ends_with_the_same_brokers_and_every_record() {
+async fn lost_reply_at_any_write_ends_with_the_same_brokers_and_every_record() {
     crash_at_any_write(Fault::LoseReply).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_2_a_crash_or_a_lost_reply_at_any_call_ends_with_the_same_brokers_and_every_record()
-{
+async fn crash_or_a_lost_reply_at_any_call_ends_with_the_same_brokers_and_every_record() {
     let reference = out_and_in(MOST, PARTITIONS, |_, _| {}).await.unwrap();
     let mut plans = 0;
     for nth in reference.before.1 + 1..=reference.calls {

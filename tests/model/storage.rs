@@ -115,7 +115,7 @@ async fn volumes_grow_and_no_pod_is_restarted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_at_any_write_grows_them_all_the_same() {
+async fn crash_at_any_write_still_expands_every_volume() {
     let reference = grow(|_| {}).await.unwrap();
     let mut plans = 0;
     for nth in 1..=reference.writes {
@@ -145,7 +145,7 @@ async fn oracle_1_a_crash_at_any_write_grows_them_all_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_storage_cannot_do_is_said_and_taken_back() {
+async fn infeasible_volume_resize_is_reported_and_can_be_reverted() {
     let (world, _) = three().await;
     let before = pods(&world);
     world.sim.volumes(VolumeBehaviour::Infeasible);
@@ -342,7 +342,7 @@ async fn a_broker_whose_claim_was_deleted_is_not_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_kept_is_no_part_of_an_application() {
+async fn retained_claim_loses_its_instance_label() {
     let application = "/metadata/labels/app.kubernetes.io~1instance";
     let (mut world, session) =
         serving::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22" })).await;

@@ -91,7 +91,7 @@ async fn they_are_made_and_kept_by_what_the_broker_lists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_deleted_while_nobody_watches_is_forgotten() {
+async fn metrics_of_a_topic_are_removed_after_a_missed_delete_event() {
     let mut world = World::<Fleet>::new(1);
     let session = world.start(|_| {});
     world
@@ -342,7 +342,7 @@ async fn they_are_made_by_whoever_leads_the_controller_by_now() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_refer_to_a_cluster_stands_in_nobodys_way() {
+async fn topic_in_a_disallowed_namespace_does_not_block_others() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     world

@@ -159,7 +159,7 @@ async fn a_failure_is_told_in_the_same_words_each_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_asked_for_a_cluster_without_brokers_or_without_the_option() {
+async fn kubelet_is_not_queried_without_brokers_or_without_the_option() {
     let spec = json!({ "replicas": 1, "version": "0.0.22" });
     let (mut world, kubelet, _) = serving::<Fleet>(&spec).await;
     until(&world, "figures", |status| !used(status)[0].is_null()).await;

@@ -383,7 +383,7 @@ fn variables_by_which_the_operator_configures_a_program_are_refused() {
 }
 
 #[test]
-fn what_the_operator_selects_by_is_refused_wherever_labels_and_annotations_are_given() {
+fn reserved_labels_and_annotations_are_refused_in_every_field() {
     let own = [
         "rivven.io/restart",
         "rivven.io/harmless",

@@ -247,7 +247,7 @@ fn the_autoscaler_is_alone_to_set_the_number_of_workers() {
 }
 
 #[test]
-fn what_the_documents_show_means_what_it_says() {
+fn documented_examples_parse_without_losing_fields() {
     let shown = shown();
     let mut kinds = std::collections::BTreeSet::new();
     for (page, object) in &shown {

@@ -137,7 +137,7 @@ fn numbers_are_bounded_everywhere() {
 }
 
 #[test]
-fn what_users_write_is_bounded() {
+fn spec_fields_are_bounded() {
     let mut bounded = 0;
     for (path, node, inside) in nodes()
         .into_iter()

@@ -326,7 +326,7 @@ fn each_connector_is_told_in_the_workers_keys() {
 }
 
 #[test]
-fn what_the_worker_lacks_is_refused_and_named() {
+fn unsupported_connector_settings_are_refused_by_name() {
     use Reason::{ConnectorRefused, NotSupportedByOperator};
     let login = secret(&[
         ("host", "db"),

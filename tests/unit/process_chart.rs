@@ -88,7 +88,7 @@ fn only_what_has_no_other_way_to_go_is_deleted() {
 }
 
 #[test]
-fn what_is_switched_off_takes_its_permissions_away() {
+fn disabled_features_drop_their_rbac_permissions() {
     let template = read("rivven-operator/templates/_rules.tpl");
     for (value, resource) in [
         ("ingress", "ingresses"),

@@ -62,7 +62,7 @@ fn namespaces_are_a_checked_list() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_arguments_are_refused() {
     for wrong in [
         "--metrics-addr nowhere",
         "--broker-access sideways",

@@ -489,7 +489,7 @@ async fn a_leader_whose_lease_is_deleted_has_lost_and_no_other_begins_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_creates_the_lease_waits_one_renew_deadline() {
+async fn lease_creator_waits_one_renew_deadline() {
     let server = server();
     let start = Instant::now();
     let first = Candidate::start("first", Link::to(&server)).leads().await;
@@ -517,7 +517,7 @@ async fn where_no_operator_ever_was_the_first_one_begins_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_begins_at_once_leaves_what_has_no_guard_to_a_leader_that_may_still_write() {
+async fn immediate_leader_defers_unguarded_writes_while_the_old_one_may_write() {
     let server = released();
     server.lock().unwrap().touched = false;
     let first = Candidate::start("first", Link::to(&server)).leads().await;
@@ -532,7 +532,7 @@ async fn who_begins_at_once_leaves_what_has_no_guard_to_a_leader_that_may_still_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_cannot_see_whether_an_operator_was_there_waits_and_keeps_the_lease() {
+async fn lease_creator_waits_if_it_cannot_detect_an_earlier_operator() {
     let server = untouched();
     let link = Link {
         blind: true,
@@ -546,7 +546,7 @@ async fn who_cannot_see_whether_an_operator_was_there_waits_and_keeps_the_lease(
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_began_at_once_and_stops_does_not_wave_the_next_one_through() {
+async fn stopping_an_immediate_leader_does_not_let_the_next_skip_the_wait() {
     let server = released();
     server.lock().unwrap().touched = false;
     let first = Candidate::start("first", Link::to(&server)).leads().await;
@@ -563,7 +563,7 @@ async fn who_began_at_once_and_stops_does_not_wave_the_next_one_through() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_created_the_lease_and_stops_before_leading_does_not_wave_the_next_one_through() {
+async fn stopping_a_waiting_lease_creator_does_not_let_the_next_skip_the_wait() {
     let server = released();
     let first = Candidate::start("first", Link::to(&server)).leads().await;
     first.link.set(Weather {

@@ -201,7 +201,7 @@ async fn metrics_are_scraped_as_open_metrics() {
 }
 
 #[test]
-fn what_is_documented_is_what_is_served() {
+fn documented_metrics_match_served_metrics() {
     let text = everything_counted().encode().unwrap();
     let mut served: Vec<_> = text
         .lines()
@@ -358,7 +358,7 @@ fn partitions_are_counted_by_how_they_are_and_unknown_ones_are_not_shown() {
 }
 
 #[test]
-fn what_is_known_of_a_topic_is_shown_with_its_users_labels_and_goes_with_it() {
+fn topic_metrics_have_user_labels_and_are_removed_with_the_topic() {
     let metrics = Metrics::new("test");
     let pairs = [
         ("app.kubernetes.io/team", "a \"b\""),
@@ -554,7 +554,7 @@ async fn work_is_drained_but_not_for_ever() {
 }
 
 #[tokio::test]
-async fn nobody_left_to_ask_is_the_end_too() {
+async fn dropping_the_stopper_requests_shutdown() {
     let (stopper, stop) = shutdown::pair();
     drop(stopper);
     timeout(Duration::from_secs(5), stop.requested())

@@ -257,7 +257,7 @@ async fn a_volume_is_written_only_if_it_is_empty_and_then_as_a_whole() {
 }
 
 #[tokio::test]
-async fn it_is_called_as_rivvens_documentation_calls_it() {
+async fn cli_accepts_the_commands_in_rivvens_documentation() {
     let folder = tempfile::tempdir().unwrap();
     let today = folder.path().join("backups/20260125");
     archive(
@@ -368,7 +368,7 @@ async fn a_bucket_holds_an_archive_as_a_folder_does() {
 
 /// The answers repeat what must not be printed, as those of clouds do.
 #[tokio::test]
-async fn what_a_bucket_refuses_is_told_without_credentials() {
+async fn bucket_errors_are_reported_without_credentials() {
     let bucket = Bucket::start().await;
     let archive = Archive::open_with(bucket::URL, bucket.variables()).unwrap();
     let answer = |code: &str| {

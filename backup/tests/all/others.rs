@@ -210,7 +210,7 @@ async fn memory_to_save(broker: &Released, output: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn it_saves_nearly_as_fast_as_records_can_be_read_and_stays_small() {
+async fn backup_throughput_is_near_read_throughput_with_bounded_memory() {
     let (folder, output) = (tempdir().unwrap(), tempdir().unwrap());
     let large = |offset| Record {
         value: format!("{offset} ").repeat(150).into(),
@@ -272,7 +272,7 @@ async fn waits(broker: &Released, end: impl Future<Output = ()>) -> Vec<Duration
 
 /// `RIVVEN_BACKUP_TOPICS=100` saves more than ten gigabytes.
 #[tokio::test]
-async fn it_needs_no_more_memory_for_more_records_and_leaves_the_broker_to_others() {
+async fn large_backup_has_bounded_memory_and_does_not_starve_clients() {
     let topics = std::env::var("RIVVEN_BACKUP_TOPICS").map_or(2, |topics| topics.parse().unwrap());
     let (folder, output) = (tempdir().unwrap(), tempdir().unwrap());
     let records: Vec<_> = (0..5200).map(noise).collect();

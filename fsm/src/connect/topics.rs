@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_made_is_named() {
+    fn topic_that_cannot_be_created_is_refused_with_a_reason() {
         let exist = BTreeSet::from(["there".to_owned()]);
         let promised = BTreeMap::from(
             ["promised".to_owned(), "there".to_owned()].map(|topic| (topic, "ns/o".to_owned())),

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_asked_before_a_record_can_be_old_enough() {
+    fn partition_is_not_queried_before_a_record_can_expire() {
         let mut memory = Memory::default();
         memory.heed(topic(20 * HOUR), NOW - HOUR);
         let question = memory.questions(NOW, GRACE).remove(0);

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_of_a_topic_is_known_when_the_next_one_answers_and_then_nothing_is_due() {
+    fn expired_offsets_are_batched_by_topic_and_the_next_check_is_scheduled() {
         let rules = Rules {
             scope: Scope::All,
             default: kept(HOUR),

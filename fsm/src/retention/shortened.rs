@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_names_what_is_less_than_before() {
+    fn announcement_names_the_reduced_retention_limits() {
         let told = |before, now| {
             Shortened {
                 topic: "orders".to_owned(),

@@ -260,7 +260,7 @@ fn one_that_cannot_be_run_holds_nobody_up() {
 }
 
 #[test]
-fn what_nobody_could_look_at_is_unknown() {
+fn connectors_are_unknown_without_a_topic_list() {
     let mut world = ConnectWorld::new(1, &["a"]);
     world.o.finalizer = true;
     for topics in [

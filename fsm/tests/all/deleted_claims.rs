@@ -148,7 +148,7 @@ fn no_planner_stops_a_broker_whose_volume_would_go_with_it() {
 }
 
 #[test]
-fn it_is_said_although_nothing_is_to_be_done() {
+fn deleted_claim_is_reported_without_a_pending_rollout() {
     for recorded in crate::common::phases().filter(|phase| *phase != Some(Phase::Terminating)) {
         let mut o = rolling(&[State::Well], |o| o.recorded = recorded);
         delete_claim(&mut o, 0);

@@ -83,7 +83,7 @@ fn auto(at_percent: u32, max: u64) -> AutoExpand {
 }
 
 #[test]
-fn what_is_told_of_disks() {
+fn disk_usage_is_reported_in_the_condition() {
     assert_eq!(
         said(&rolling(&[State::Well; 3], |_| {})),
         None,

@@ -298,7 +298,7 @@ fn each_guard_on_a_spec_is_missed_when_it_is_taken_out() {
 }
 
 #[test]
-fn what_a_guard_on_a_spec_must_let_pass() {
+fn admission_guards_accept_valid_specs() {
     let alone = || Capabilities {
         clustering: false,
         ..clustered()
@@ -700,7 +700,7 @@ fn lists(folder: &Path) -> usize {
 }
 
 #[test]
-fn oracle_20_no_guard_of_any_list_is_taken_out_unseen() {
+fn removing_any_guard_fails_a_test() {
     each_guard_on_a_spec_is_missed_when_it_is_taken_out();
     each_guard_on_a_restart_is_missed_when_it_is_taken_out();
     each_guard_on_a_bootstrap_is_missed_when_it_is_taken_out();

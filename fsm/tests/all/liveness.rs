@@ -455,7 +455,7 @@ fn a_broken_template_takes_one_broker_and_is_mended_by_setting_it_back() {
 }
 
 #[test]
-fn what_is_not_ours_is_waited_for_and_nothing_is_half_made() {
+fn foreign_object_blocks_creation_of_all_objects() {
     for object in Object::ALL
         .into_iter()
         .filter(|object| *object != Object::StatefulSet)

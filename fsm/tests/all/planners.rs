@@ -12,7 +12,7 @@ use rivven_fsm::cluster::{
 use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason};
 
 #[test]
-fn nobody_restarts_while_a_leader_is_elected() {
+fn rollout_waits_during_leader_election() {
     // Broker 2 was restarted and catches up; then the leader is lost, and all say that they are not
     // healthy.
     let observed = rolling(
@@ -72,7 +72,7 @@ fn a_pod_that_failed_is_not_up_and_nobody_restarts_beside_it() {
 }
 
 #[test]
-fn what_does_not_start_or_stop_in_time_is_said_and_not_waited_for_in_silence() {
+fn broker_start_or_stop_timeout_is_reported() {
     let starts = rolling(&[State::Well, State::Well, State::Starting], |o| {
         let pod = o.brokers[2].pod.as_mut().unwrap();
         (pod.created, pod.ready_changed) = (now() - Duration::minutes(11), None);
@@ -198,7 +198,7 @@ fn prometheus_that_finds_no_brokers_holds_none_of_them_up() {
 /// What waits for the certificate is no step, so all that is left to apply may be the way in from
 /// outside.
 #[test]
-fn nobody_restarts_onto_a_template_that_waits_for_its_certificate() {
+fn rollout_waits_for_the_certificate() {
     let observed = rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
         o.certificate = Some(Certificate {
             awaited: Some("cert-manager has not issued it".to_owned()),
@@ -509,7 +509,7 @@ fn a_load_balancer_without_an_address_is_said_and_holds_nothing_up() {
 }
 
 #[test]
-fn what_lets_clients_in_is_applied_last_and_deleted_when_it_is_wanted_no_more() {
+fn external_services_are_applied_last_and_deleted_when_surplus() {
     let mut observed = cluster(&[State::Well; 3]);
     let unwanted = Presence::Surplus {
         uid: "service-3".to_owned(),
@@ -702,7 +702,7 @@ fn the_leader_restarts_last_and_the_broken_one_first() {
 }
 
 #[test]
-fn what_is_behind_is_written_without_a_word() {
+fn stale_object_is_applied_without_a_status_change() {
     let mut observed = cluster(&[State::Well; 3]);
     let before = decide(&observed, now());
     observed.objects[1].1 = Presence::Stale;

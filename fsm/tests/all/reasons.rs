@@ -58,7 +58,7 @@ fn every_reason_is_said_by_something() {
 
 /// Tools give up waiting at once for what needs a person, and must not where waiting helps.
 #[test]
-fn whoever_is_told_to_wait_is_not_needed() {
+fn reasons_whose_remedy_is_to_wait_need_no_person() {
     for reason in Reason::ALL {
         let waits = ["Wait", "Nothing to do"]
             .iter()

@@ -167,7 +167,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 #[test]
-fn what_is_asked_for_is_kept_and_little_more() {
+fn size_retention_keeps_the_limit_and_little_more() {
     let rng_seed = RngSeed::Fixed(crate::seed::seed(CASES));
     let config = Config {
         cases: CASES,

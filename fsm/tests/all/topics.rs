@@ -7,7 +7,7 @@ use crate::common::topics::a_topic;
 use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason, topic};
 
 #[test]
-fn what_became_of_access_rules_is_told_whatever_else_there_is() {
+fn acl_condition_is_reported_even_with_an_invalid_spec() {
     let told = |acls, problems: &[&str]| {
         let problems = problems.iter().map(|&problem| problem.to_owned()).collect();
         let decision = topic::decide(

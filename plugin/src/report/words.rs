@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_the_name_of_a_secret_is_taken_out() {
+    fn values_of_credential_keys_are_redacted() {
         for (text, left) in [
             (
                 "login with password=hunter2 failed",
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tells_of_a_cluster_stays() {
+    fn cluster_diagnostics_are_not_redacted() {
         for text in [
             "2026-12-18T19:00:00.123456789Z INFO rivven_operator: reconciled object.ref=RivvenCluster.v1alpha1.rivven.io/orders.default",
             "Secret rivven-orders-auth has no usable key token; delete it to have it made anew",

@@ -21,7 +21,7 @@ async fn checked<B: Served>(spec: &Value) -> Said {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_open_has_its_remedy() {
+async fn failed_checks_show_their_remedy() {
     let alone = checked::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22" })).await;
     insta::assert_snapshot!("a_broker_alone", alone.out);
     assert_eq!(alone.code, 1);
@@ -76,7 +76,7 @@ async fn the_spec_in_force_counts_and_not_a_refused_one() {
 }
 
 #[test]
-fn what_the_operator_has_not_looked_at_is_unknown() {
+fn checks_of_an_unreconciled_cluster_are_unknown() {
     let sim = crate::status::model();
     sim.apply(cluster(&json!({ "replicas": 1, "version": "0.0.22" })));
     let said = Terminal::at(&sim).run("check x").out;

@@ -60,7 +60,7 @@ fn a_broker_on_a_dead_node_hides_no_other() {
 }
 
 #[test]
-fn who_follows_sees_each_line_once() {
+fn follow_prints_each_line_once() {
     let terminal = logging();
     let mut following = terminal
         .command("logs x --follow")

@@ -45,7 +45,7 @@ async fn a_rollout_broker_by_broker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_look_at_nodes_sees_the_rest() {
+async fn brokers_are_listed_without_permission_to_read_nodes() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     world.sim.behave_pod("rivven-x-0", Behaviour::OomKilled);

@@ -132,7 +132,7 @@ async fn brokers_and_volumes_change_as_planned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_refused_is_refused_beforehand_and_in_the_same_words() {
+async fn plan_refuses_a_spec_with_the_operators_message() {
     let (world, terminal) = at_rest::<Fleet>(
         &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
     )
@@ -213,7 +213,7 @@ async fn a_new_cluster_and_files_that_cannot_be_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_file_has_no_more_is_removed_as_by_an_apply() {
+async fn plan_removes_omitted_fields_like_kubectl_apply() {
     let (world, terminal) = at_rest::<Fleet>(
         &json!({ "replicas": 1, "version": "0.0.22", "config": { "logLevel": "debug" } }),
     )

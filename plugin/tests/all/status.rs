@@ -254,7 +254,7 @@ fn exit_codes_tell_scripts_how_it_is() {
 }
 
 #[test]
-fn what_waits_for_a_cluster_elsewhere_is_not_well() {
+fn topic_waiting_for_a_cluster_in_another_namespace_is_unhealthy() {
     let sim = model();
     put(
         &sim,
@@ -288,7 +288,7 @@ fn what_waits_for_a_cluster_elsewhere_is_not_well() {
 }
 
 #[test]
-fn nobody_can_tell_without_an_operator() {
+fn status_is_unknown_without_an_operator() {
     let sim = model();
     sim.delete(
         "pods",
@@ -408,7 +408,7 @@ fn json_is_for_scripts_and_colour_for_people() {
 }
 
 #[test]
-fn what_objects_say_does_nothing_to_the_terminal_and_their_specs_are_not_shown() {
+fn output_escapes_control_characters_and_omits_specs() {
     let sim = model();
     let secret = json!({ "env": [{ "name": "KEY", "value": "hunter2" }], "clusterRef": { "name": "c" }, "sources": [{ "config": { "password": "hunter2" } }] });
     let evil = ("Evil\u{1b}[2J", "\u{1b}]0;title\u{7}\u{202e}gone");
@@ -446,7 +446,7 @@ fn what_objects_say_does_nothing_to_the_terminal_and_their_specs_are_not_shown()
 }
 
 #[test]
-fn who_watches_sees_a_change() {
+fn watch_prints_a_phase_change() {
     let sim = model();
     put(
         &sim,

@@ -358,8 +358,7 @@ async fn a_partition_keeps_what_is_asked_for_and_a_segment_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_from_the_mark_of_a_transaction_on_may_get_nothing_and_the_operator_goes_past_it()
-{
+async fn retention_skips_an_empty_fetch_at_a_transaction_marker() {
     // A record and the mark after it fill a segment.
     let broker = Broker::with_segments(90).await;
     broker

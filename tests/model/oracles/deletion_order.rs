@@ -142,7 +142,7 @@ async fn everything_goes_whatever_goes_first() {
 
 /// As after a downgrade of the operator: the spec has what this release does not know.
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_read_can_be_deleted_and_its_volumes_stay() {
+async fn malformed_objects_can_be_deleted_and_volumes_are_kept() {
     let world = serving(1).await;
     for ((resource, home, name), field) in THINGS.iter().zip(["partitions", "replicas", "replicas"])
     {

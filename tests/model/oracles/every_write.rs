@@ -196,7 +196,7 @@ async fn same_end(
 }
 
 #[tokio::test(start_paused = true)]
-async fn oracle_1_a_crash_at_any_write_ends_in_the_same_world() {
+async fn crash_at_any_write_converges_to_the_same_state() {
     let mut plans = 0;
     for scenario in &SCENARIOS {
         let began = std::time::Instant::now();

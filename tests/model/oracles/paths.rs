@@ -63,7 +63,7 @@ async fn along(path: &[&Value]) -> BTreeMap<String, Value> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_between_is_forgotten() {
+async fn intermediate_specs_do_not_affect_the_final_state() {
     let (specs, mut plans) = (specs(), 0);
     // What is refused leaves in force what was before: it is on the way, and no end.
     for (to, last) in specs.iter().filter(|(to, _)| *to != "refused") {

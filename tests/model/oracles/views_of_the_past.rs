@@ -100,7 +100,7 @@ async fn volumes_stay_as_large_as_they_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_stays_so() {
+async fn stale_reads_do_not_recreate_deleted_objects() {
     from_the_past::<Clustered>(&CLUSTERED[4]).await;
 }
 

@@ -94,7 +94,7 @@ pub fn clusters() -> Vec<topic::Cluster> {
 }
 
 #[test]
-fn what_cannot_be_read_is_said_from_every_phase() {
+fn malformed_spec_is_reported_from_every_phase() {
     let mut visited = 0;
     for recorded in phases() {
         for kind in Kind::ALL {

@@ -629,7 +629,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_one_in_sync_replica_has_not_is_not_acknowledged() {
+    async fn record_is_not_acknowledged_until_all_in_sync_replicas_have_it() {
         let bench = Bench::new(&["a", "b"]);
         let leader = bench.replica("a");
         append(&leader, &["one", "two"]);
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_joins_the_in_sync_set_has_everything() {
+    async fn replica_joins_the_isr_only_when_caught_up() {
         let mut bench = Bench::new(&["a"]);
         let leader = bench.replica("a");
         append(&leader, &["one", "two"]);

@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_forgotten_comes_back_with_nothing() {
+    fn deregistered_node_rejoins_outside_the_isr() {
         let mut metadata = two();
         metadata.apply(
             3,

@@ -63,7 +63,7 @@ async fn the_administration_wants_the_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_agreed_on_survives_that_all_are_killed() {
+async fn committed_metadata_survives_killing_all_brokers() {
     let mut cluster = Cluster::formed(3, |_| {}).await;
     let created = cluster
         .propose(topic("kept", 1, &[&["b0", "b1", "b2"]]))
@@ -209,7 +209,7 @@ async fn a_broker_joins_and_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_joins_late_gets_a_snapshot() {
+async fn late_joiner_gets_a_snapshot() {
     let mut cluster = Cluster::formed(1, |_| {}).await;
     cluster.propose(topic("old", 1, &[&["b0"]])).await;
     for _ in 0..1200 {

@@ -30,7 +30,7 @@ fn values(messages: &[rivven_client::MessageData]) -> Vec<&[u8]> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_published_is_consumed_also_after_a_kill() {
+async fn records_and_offsets_survive_a_kill() {
     let mut cluster = Cluster::new();
     let mut client = standalone(&mut cluster).await;
     client.create_topic("t", Some(1)).await.unwrap();

@@ -170,7 +170,7 @@ async fn a_configuration_is_checked_and_durable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_is_refused_in_the_released_words() {
+async fn invalid_topic_requests_get_the_released_brokers_errors() {
     let cluster = Cluster::formed(1, |_| {}).await;
     let mut admin = client(&cluster, "b0").await;
     admin.create_topic("t", Some(2)).await.unwrap();

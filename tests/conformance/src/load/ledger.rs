@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn acks_round_trip_through_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("acks");
         let ledger = Ledger::new(2, Some(&path)).unwrap();

@@ -75,7 +75,7 @@ async fn as_the_manual_says(place: &Place) -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_is_saved_outlives_the_backup() -> Result<()> {
+async fn archive_outlives_the_backup() -> Result<()> {
     let place = Place::new("backups").await?;
     place.backup("x").await?;
     let is = |phase| move |status: &RivvenBackupStatus| status.phase == Some(phase);

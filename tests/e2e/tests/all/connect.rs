@@ -362,8 +362,7 @@ async fn serve(outside: Arc<Mutex<Outside>>, mut stream: TcpStream) -> Result<()
 }
 
 #[tokio::test]
-async fn what_is_polled_is_posted_with_a_secret_that_survives_and_a_broken_connector_is_its_own_matter()
--> Result<()> {
+async fn http_pipeline_preserves_secrets_and_isolates_a_broken_connector() -> Result<()> {
     let place = Place::new("http").await?;
     place.cluster("one", json!({})).await?;
     place.cluster_is("one", Phase::Ready).await?;

@@ -302,7 +302,7 @@ async fn a_changed_setting_restarts_the_broker_and_the_topics_configuration_come
 }
 
 #[tokio::test]
-async fn what_is_not_the_operators_is_never_touched() -> Result<()> {
+async fn foreign_objects_are_never_written_or_deleted() -> Result<()> {
     let place = Place::new("foreign").await?;
     let foreign = json!({ "metadata": { "name": "rivven-mine-config", "labels": {
         "app.kubernetes.io/managed-by": "rivven-operator", "rivven.io/cluster": "mine" } }, "data": { "theirs": "yes" } });

@@ -171,7 +171,7 @@ async fn of_two_one_leads_and_the_other_takes_over() -> Result<()> {
 }
 
 #[tokio::test]
-async fn it_runs_outside_the_cluster_and_reaches_brokers_through_the_api_server() -> Result<()> {
+async fn runs_outside_the_cluster_and_reaches_brokers_through_the_api_server() -> Result<()> {
     let place = Place::bare("outside", "restricted").await?;
     let log = std::fs::File::create(
         Path::new(&variable("RIVVEN_STATE")?).join("log/operator-outside.log"),

@@ -232,7 +232,7 @@ async fn samples_are_accepted_and_nothing_of_them_is_lost() {
 }
 
 #[tokio::test]
-async fn what_cannot_change_does_not() {
+async fn immutable_fields_cannot_change() {
     let place = Place::new("change").await;
     let mut topic = object(
         "RivvenTopic",

@@ -13,7 +13,7 @@ use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary::write;
 
 /// A refused write is reported within a minute.
-const EVERY: Duration = Duration::from_secs(45);
+const INTERVAL: Duration = Duration::from_secs(45);
 
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
@@ -26,5 +26,5 @@ pub(crate) async fn reconcile(
     {
         debug!(%error, "the canary topic was not written");
     }
-    Ok(Action::requeue(EVERY))
+    Ok(Action::requeue(INTERVAL))
 }

@@ -1,36 +1,34 @@
-//! The note of which replicas are on the move: written before they are, read back at each look.
+//! The annotation that lists replica moves. It is written before they start.
 //!
-//! As `{"orders/3":"4->1 of 3"}`: a replica of the partition goes from broker 4 to broker 1, and
-//! the partition has three.
+//! `{"orders/3":"4->1 of 3"}` moves one of the partition's three replicas from broker 4 to 1.
 
 use std::collections::BTreeMap;
 
 use rivven_fsm::cluster::Move;
 
-/// The note as text.
+/// Formats the annotation.
 pub fn text(moves: &[Move]) -> String {
-    let one = |m: &Move| {
+    let entry = |m: &Move| {
         (
             format!("{}/{}", m.topic, m.partition),
             format!("{}->{} of {}", m.from, m.to, m.copies),
         )
     };
-    serde_json::json!(moves.iter().map(one).collect::<BTreeMap<_, _>>()).to_string()
+    serde_json::json!(moves.iter().map(entry).collect::<BTreeMap<_, _>>()).to_string()
 }
 
-/// The moves in a note. Entries that make no sense are left out: somebody else wrote them, and
-/// nothing moves for them.
+/// Parses the annotation. Ignores malformed entries, because the operator did not write them.
 pub fn parse(text: &str) -> Vec<Move> {
-    let noted: BTreeMap<String, String> = serde_json::from_str(text).unwrap_or_default();
-    noted
+    let entries: BTreeMap<String, String> = serde_json::from_str(text).unwrap_or_default();
+    entries
         .iter()
-        .filter_map(|(partition, what)| one(partition, what))
+        .filter_map(|(partition, value)| entry(partition, value))
         .collect()
 }
 
-fn one(partition: &str, what: &str) -> Option<Move> {
+fn entry(partition: &str, value: &str) -> Option<Move> {
     let (topic, partition) = partition.rsplit_once('/')?;
-    let (brokers, copies) = what.split_once(" of ")?;
+    let (brokers, copies) = value.split_once(" of ")?;
     let (from, to) = brokers.split_once("->")?;
     let number = |text: &str| text.parse().ok();
     Some(Move {
@@ -47,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn moves_annotation_round_trips() {
         let moves: Vec<Move> = [("a/b", 3, 4, 1), ("orders", 0, 12, 0)]
             .map(|(topic, partition, from, to)| Move {
                 topic: topic.into(),
@@ -62,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_moves_nothing() {
+    fn malformed_moves_are_ignored() {
         for wrong in [
             "",
             "[]",

@@ -1,4 +1,4 @@
-//! What was observed and decided, as the status of an object. Nothing here is taken from the spec.
+//! Builds the status of a cluster from the observation and the decision.
 
 use std::collections::BTreeSet;
 
@@ -24,14 +24,18 @@ pub fn build(
 ) -> RivvenClusterStatus {
     let before = object.status.as_ref();
     let name = object.name_any();
-    let is_wanted = |b: &Broker| b.ordinal < seen.replicas;
+    let is_desired = |b: &Broker| b.ordinal < seen.replicas;
     let brokers: Vec<BrokerStatus> = seen
         .brokers
         .iter()
-        .map(|b| broker(&name, b, is_wanted(b), decision, now))
+        .map(|b| broker(&name, b, is_desired(b), decision, now))
         .collect();
-    let is_wanted = |b: &&BrokerStatus| b.ordinal < seen.replicas;
-    let ready = brokers.iter().filter(is_wanted).filter(|b| b.ready).count();
+    let is_desired = |b: &&BrokerStatus| b.ordinal < seen.replicas;
+    let ready = brokers
+        .iter()
+        .filter(is_desired)
+        .filter(|b| b.ready)
+        .count();
     let versions: BTreeSet<&str> = brokers
         .iter()
         .filter_map(|b| b.version.as_deref())
@@ -86,7 +90,7 @@ pub fn build(
 fn broker(
     cluster: &str,
     broker: &Broker,
-    is_wanted: bool,
+    is_desired: bool,
     decision: &Decision<cluster::Step>,
     now: DateTime<Utc>,
 ) -> BrokerStatus {
@@ -97,7 +101,7 @@ fn broker(
         .filter(|blocked| blocked.on.as_ref() == Some(&ordinal));
     let health = diagnose(broker, now);
     let (reason, message) = match &health {
-        _ if !is_wanted => {
+        _ if !is_desired => {
             let does = if broker.pod.is_some() {
                 "is leaving"
             } else {

@@ -1,7 +1,6 @@
 //! Deletes the expired records of a cluster whose brokers do not do it themselves.
 //!
-//! A controller of its own: the broker may have to read whole files, and nothing else about a
-//! cluster is to wait for that.
+//! It is a separate controller, so that cluster reconciles do not wait while a broker scans files.
 
 pub(crate) mod execute;
 pub(crate) mod observe;
@@ -27,9 +26,9 @@ use crate::k8s::write::error::StepError;
 use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary;
 
-/// How many pages of a cluster are read before what expired is deleted, and others have their turn.
-const PAGES: usize = 100;
-/// How long a write to the canary topic counts as proof that the disk is not full.
+/// The number of pages to read before deleting expired records and yielding to other clusters.
+const MAX_PAGES: usize = 100;
+/// A write to the canary topic proves for this long that the disk is not full.
 const WRITABLE_FOR: Duration = Duration::from_secs(1);
 
 pub(crate) async fn reconcile(
@@ -44,7 +43,7 @@ pub(crate) async fn reconcile(
         return Ok(Action::requeue(ctx.resync));
     };
     let uid = cluster.uid().unwrap_or_default();
-    // Nobody else looks at this cluster meanwhile.
+    // Taking the schedule is safe, because reconciles of one cluster never overlap.
     let memory = &ctx.observer.memory;
     let schedule = memory.get(&uid, |state| state.retention_schedule.take());
     let mut schedule = schedule.unwrap_or_default();
@@ -53,7 +52,7 @@ pub(crate) async fn reconcile(
         &target.rules,
         ctx.now().timestamp_millis(),
     ) {
-        let outcome = look(&ctx, cluster, &target, &mut schedule).await;
+        let outcome = enforce(&ctx, cluster, &target, &mut schedule).await;
         if let Err(error) = &outcome {
             warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
             schedule.give_up();
@@ -70,31 +69,31 @@ pub(crate) async fn reconcile(
     Ok(Action::requeue(wait))
 }
 
-async fn look(
+async fn enforce(
     ctx: &Context,
     cluster: &RivvenCluster,
     target: &RetentionTarget,
     schedule: &mut Schedule,
 ) -> Result<(), StepError> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
-    let (listed, told) = topics_and_time(&ctx.observer.brokers, target).await?;
-    for shortened in schedule.begin(&target.rules, listed, now, told) {
-        let (reason, note) = shortened.announcement(grace);
+    let (listed, broker_time) = topics_and_time(&ctx.observer.brokers, target).await?;
+    for shortened in schedule.begin(&target.rules, listed, now, broker_time) {
+        let (reason, message) = shortened.announcement(grace);
         ctx.executor
-            .warning_event(cluster, "DeleteExpired", reason, note)
+            .warning_event(cluster, "DeleteExpired", reason, message)
             .await;
     }
-    let mut failed = weigh(ctx, target, schedule, grace).await.err();
+    let mut failed = measure(ctx, target, schedule, grace).await.err();
     let mut writable = None;
-    let mut answers = std::pin::pin!(expired_offsets(
+    let mut responses = std::pin::pin!(expired_offsets(
         &ctx.observer.brokers,
         target,
         schedule.questions(grace)
     ));
-    while let Some((question, answer)) = answers.next().await {
-        match answer {
-            Ok(answer) => {
-                let expired = schedule.learn(&question, &answer);
+    while let Some((request, response)) = responses.next().await {
+        match response {
+            Ok(response) => {
+                let expired = schedule.learn(&request, &response);
                 failed = delete(ctx, (cluster, &mut writable), target, schedule, expired)
                     .await
                     .err()
@@ -119,9 +118,8 @@ async fn look(
     failed.map_or(Ok(()), Err)
 }
 
-/// Finds out how large the partitions are that may only grow to a size, by reading their newest
-/// records.
-async fn weigh(
+/// Measures the partitions that have a size limit by reading their newest records.
+async fn measure(
     ctx: &Context,
     target: &RetentionTarget,
     schedule: &mut Schedule,
@@ -129,7 +127,7 @@ async fn weigh(
 ) -> Result<(), StepError> {
     let logs = partition_logs(&ctx.observer.brokers, target, &schedule.to_weigh(grace)).await?;
     schedule.see(logs);
-    for _ in 0..PAGES {
+    for _ in 0..MAX_PAGES {
         let Some(unread) = schedule.unread() else {
             break;
         };
@@ -158,8 +156,8 @@ async fn delete(
         return Ok(());
     };
     let deleted = async {
-        // Closes the race with a disk that has just filled: after a deletion the broker would accept
-        // records again, and lose them at its next start.
+        // Closes the race with a disk that has just filled: after a deletion the broker would
+        // accept records again, and lose them at its next start.
         if writable.is_none_or(|at| at.elapsed() > WRITABLE_FOR) {
             canary::write(ctx, cluster).await?;
             *writable = Some(Instant::now());

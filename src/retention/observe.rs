@@ -1,5 +1,4 @@
-//! How much of the records of a cluster's topics is kept, where its brokers delete none by
-//! themselves.
+//! Observes retention limits and partitions for brokers that do not enforce retention themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,23 +23,22 @@ use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{serves, unreadable_scopes};
 use crate::shared::topic_owner::manages_topic;
 
-/// How many partitions are asked about at once, on one connection: the broker works off its
-/// requests one by one.
-const AT_ONCE: usize = 8;
+/// The limit of concurrent partition requests on one connection. The broker handles them serially.
+const MAX_IN_FLIGHT: usize = 8;
 
-/// What was seen of a cluster whose old records are to be deleted.
+/// A cluster whose retention the operator enforces.
 pub struct RetentionTarget {
     /// Its broker.
     pub address: BrokerAddress,
-    /// Which start of it.
+    /// The ID of the broker's container.
     pub incarnation: String,
     /// The token of its admin API.
     pub token: Option<Token>,
-    /// How much is kept.
+    /// The retention limits.
     pub rules: Rules,
 }
 
-/// Looks at a cluster. `None`: nothing is to be deleted, or not now.
+/// Observes a cluster. Returns `None` if no records may be deleted now.
 pub(crate) async fn retention_target(
     observer: &Observer,
     cluster: &RivvenCluster,
@@ -52,12 +50,12 @@ pub(crate) async fn retention_target(
         return None;
     }
     let versions = status.version.as_deref().unwrap_or_default().split(',');
-    let said = cluster.annotations().get(ANNOTATION).map(String::as_str);
-    let able = as_reported(capabilities(""), "", versions, said);
-    if !needs_operator_retention(&able) {
+    let overrides = cluster.annotations().get(ANNOTATION).map(String::as_str);
+    let features = as_reported(capabilities(""), "", versions, overrides);
+    if !needs_operator_retention(&features) {
         return None;
     }
-    // Somebody may have paused it or changed its spec since.
+    // A stale cache may hide a pause or a spec change.
     let progress = &observer.caches.progress;
     if progress
         .stale_in::<RivvenCluster>(&namespace)
@@ -101,7 +99,7 @@ pub(crate) async fn retention_target(
     })
 }
 
-/// The topics on the broker, and what time it is there.
+/// Returns the broker's topics and its current time.
 pub(crate) async fn topics_and_time(
     brokers: &Brokers,
     target: &RetentionTarget,
@@ -114,7 +112,7 @@ pub(crate) async fn topics_and_time(
             target.token.as_ref(),
         )
         .await?;
-    let told = listing.now().ok_or_else(|| {
+    let now = listing.now().ok_or_else(|| {
         broker::Error::Protocol(
             "the broker does not tell the time: is its dashboard switched off?".to_owned(),
         )
@@ -125,10 +123,10 @@ pub(crate) async fn topics_and_time(
             .map(|state| (state.partitions, Arc::clone(&state.config)));
         Listed { name, shown }
     };
-    Ok((listing.names().into_iter().map(topic).collect(), told))
+    Ok((listing.names().into_iter().map(topic).collect(), now))
 }
 
-/// How far the partitions of these topics go.
+/// Returns the offset ranges of the partitions of these topics.
 pub(crate) async fn partition_logs(
     brokers: &Brokers,
     target: &RetentionTarget,
@@ -140,7 +138,7 @@ pub(crate) async fn partition_logs(
     }
 }
 
-/// What some records weigh. Of a topic that was deleted since, nothing is known.
+/// Returns the sizes of a page of records, or `None` if the topic was deleted.
 pub(crate) async fn record_sizes(
     brokers: &Brokers,
     target: &RetentionTarget,
@@ -151,39 +149,37 @@ pub(crate) async fn record_sizes(
         .await
     {
         Err(error) if error.is_not_found() => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 
-/// The answers to questions about partitions, in their order. Of one that was deleted since
-/// there is none.
+/// Returns the response to each request, in order. Skips partitions that were deleted.
 pub(crate) fn expired_offsets(
     brokers: &Brokers,
     target: &RetentionTarget,
-    questions: Vec<Question>,
+    requests: Vec<Question>,
 ) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
-    let answers = futures::stream::iter(questions).map(async |question| {
-        let partition = (question.topic.as_str(), question.partition);
-        let answer = brokers
+    let responses = futures::stream::iter(requests).map(async |request| {
+        let partition = (request.topic.as_str(), request.partition);
+        let response = brokers
             .expired_offset(
                 &target.address,
                 &target.incarnation,
                 partition,
-                question.before,
+                request.before,
             )
             .await;
-        (question, answer)
+        (request, response)
     });
-    let is_there = |answer: &Result<Aged, broker::Error>| {
-        !answer.as_ref().is_err_and(broker::Error::is_not_found)
+    let exists = |response: &Result<Aged, broker::Error>| {
+        !response.as_ref().is_err_and(broker::Error::is_not_found)
     };
-    answers
-        .buffered(AT_ONCE)
-        .filter(move |(_, answer)| std::future::ready(is_there(answer)))
+    responses
+        .buffered(MAX_IN_FLIGHT)
+        .filter(move |(_, response)| std::future::ready(exists(response)))
 }
 
-/// Notes what a look at the retention of a cluster told, and why expired records could not be
-/// deleted, if so.
+/// Remembers the result of a retention run for the cluster's status.
 pub(crate) fn remember_retention(
     memory: &Memory,
     uid: &str,
@@ -197,7 +193,7 @@ pub(crate) fn remember_retention(
     memory.update(uid, |state| state.retention_result = result);
 }
 
-/// How much is kept of each topic that a `RivvenTopic` names.
+/// Returns the retention limits of each topic that a `RivvenTopic` names.
 fn topic_limits(
     caches: &Caches,
     cluster: &RivvenCluster,
@@ -206,21 +202,21 @@ fn topic_limits(
 ) -> BTreeMap<String, Kept> {
     let mut named = BTreeMap::new();
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let is_read = |home: &str| {
+    let is_read = |topic_ns: &str| {
         unread
             .iter()
-            .all(|scope| scope.as_deref().is_some_and(|only| only != home))
+            .all(|scope| scope.as_deref().is_some_and(|only| only != topic_ns))
     };
-    for (home, object) in caches.topic_names.of(Some((&namespace, &name))) {
-        // What it says now may be another thing.
-        if !is_read(&home) {
+    for (topic_ns, object) in caches.topic_names.of(Some((&namespace, &name))) {
+        // The cached object may be stale.
+        if !is_read(&topic_ns) {
             continue;
         }
-        let Some(found) = caches.topics.get(&home, &object) else {
+        let Some(found) = caches.topics.get(&topic_ns, &object) else {
             continue;
         };
         let Ok(topic) = found.unpack() else {
-            // It manages the topic, and nobody knows how much is to be kept.
+            // The object's limits are unreadable, so keep all records.
             if let Some(topic) = found.outline() {
                 named.entry(topic.topic_name()).or_insert(Kept::ALL);
             }
@@ -237,7 +233,7 @@ fn topic_limits(
             );
             named.insert(requested.topic, kept);
         } else {
-            // Of two objects about one topic, the other may manage it.
+            // Another object for the same topic may manage it.
             named.entry(requested.topic).or_insert(Kept::ALL);
         }
     }

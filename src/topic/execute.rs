@@ -1,4 +1,4 @@
-//! The steps of a topic.
+//! Executes the steps of a topic.
 
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
@@ -15,7 +15,7 @@ use crate::k8s::write::executor::Executor;
 use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
 
-/// Runs one step of a topic. The answer is what was done, for a person.
+/// Runs one step and returns a message that describes what was done.
 pub(crate) async fn topic_step(
     executor: &Executor,
     topic: &mut RivvenTopic,
@@ -52,7 +52,7 @@ pub(crate) async fn topic_step(
         | Step::Configure { .. }
         | Step::DeleteTopic => {}
     }
-    let Some((address, incarnation)) = &view.broker else {
+    let Some((address, container)) = &view.broker else {
         return Err(StepError::Internal(
             "a step for a broker was decided without a broker".to_owned(),
         ));
@@ -66,21 +66,20 @@ pub(crate) async fn topic_step(
             let began = Instant::now();
             let created = if assignments.is_empty() {
                 brokers
-                    .create_topic(address, incarnation, name, *partitions)
+                    .create_topic(address, container, name, *partitions)
                     .await
             } else {
                 create_replicated(brokers, view, address, assignments).await
             };
             let Err(error) = created else {
-                // Noted only after our own creation: what somebody else made meanwhile has
-                // records of theirs.
+                // Record the time only if we created it: another creator's records must stay.
                 if let Some(token) = view
                     .token
                     .as_ref()
                     .filter(|_| *anew && assignments.is_empty())
                     && let topic_of = (name.as_str(), *partitions)
                     && let Some(at) = brokers
-                        .creation_time(address, incarnation, topic_of, token, began)
+                        .creation_time(address, container, topic_of, token, began)
                         .await
                 {
                     executor
@@ -90,11 +89,10 @@ pub(crate) async fn topic_step(
                 return Ok(format!("topic {name} created with {partitions} partitions"));
             };
             if error.took_no_effect() {
-                // Whoever made a topic of the name before our call, or makes one from now on:
-                // it is not ours, and the mark would say that it is.
+                // Any topic of this name, now or later, is not ours, so it must not stay claimed.
                 release_claim(executor, topic).await?;
             }
-            // Somebody made it between our look and our call.
+            // Another client may have created it since it was observed.
             Err(if error.is_already_exists() {
                 StepError::conflict(error.to_string())
             } else {
@@ -103,19 +101,19 @@ pub(crate) async fn topic_step(
         }
         Step::Empty { offsets } => {
             brokers
-                .delete_records(address, incarnation, name, offsets)
+                .delete_records(address, container, name, offsets)
                 .await?;
             Ok(format!("records of a deleted topic {name} deleted"))
         }
         Step::Grow { partitions } => {
             brokers
-                .grow_topic(address, incarnation, name, *partitions)
+                .grow_topic(address, container, name, *partitions)
                 .await?;
             Ok(format!("topic {name} grown to {partitions} partitions"))
         }
         Step::Configure { entries } => {
             brokers
-                .alter_topic(address, incarnation, name, entries)
+                .alter_topic(address, container, name, entries)
                 .await?;
             let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
             Ok(format!(
@@ -123,7 +121,7 @@ pub(crate) async fn topic_step(
                 keys.join(", ")
             ))
         }
-        _ => match brokers.delete_topic(address, incarnation, name).await {
+        _ => match brokers.delete_topic(address, container, name).await {
             Ok(()) => Ok(format!("topic {name} deleted")),
             Err(error) if error.is_not_found() => Ok(format!("topic {name} was gone already")),
             Err(error) => Err(error.into()),
@@ -131,7 +129,7 @@ pub(crate) async fn topic_step(
     }
 }
 
-/// Mark and finalizer in one write.
+/// Adds the ownership annotation and the finalizer in one write.
 async fn claim_topic(
     executor: &Executor,
     topic: &mut RivvenTopic,
@@ -150,8 +148,7 @@ async fn claim_topic(
     {
         annotations[names::TOPIC_MADE_AT] = Value::Null;
     }
-    // A merge patch replaces the whole list: with the resourceVersion it cannot undo what
-    // somebody else just wrote.
+    // A merge patch replaces the whole list. The `resourceVersion` protects concurrent writes.
     let version = topic.resource_version();
     executor.write_metadata(
         topic,
@@ -160,7 +157,7 @@ async fn claim_topic(
     .await
 }
 
-/// Gives another object the marks of this one.
+/// Copies the ownership annotations to the successor.
 async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Result<(), StepError> {
     let mark = |key: &str| topic.annotations().get(key);
     let annotations = json!({
@@ -173,7 +170,7 @@ async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Resul
     conflict_if_gone(api.patch_metadata(&to.name, &params, &patch).await)
 }
 
-/// Takes the mark back.
+/// Removes the ownership annotation.
 async fn release_claim(executor: &Executor, topic: &mut RivvenTopic) -> Result<(), StepError> {
     let uid = topic.uid();
     executor

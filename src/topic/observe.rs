@@ -1,4 +1,4 @@
-//! A topic, and the cluster that another object refers to, as they were seen.
+//! Observes a topic and the cluster that it refers to.
 
 use std::sync::Arc;
 
@@ -21,24 +21,22 @@ use crate::shared::cluster_ref::{resolve_cluster, unreadable_scopes};
 use crate::shared::topic_owner::{older_duplicate, successor};
 use crate::shared::{acls, canary};
 
-/// What was seen of a topic, and where the steps that may follow go.
+/// The observed state of a topic, and the data that its steps need.
 pub struct TopicView {
-    /// What decisions are made from.
+    /// The input of the decision.
     pub observation: fsm::Observation,
-    /// The broker that is asked, and which start of it: the controller's leader, where there is
-    /// one.
+    /// The address and container ID of the broker to call: the controller leader, if there is one.
     pub broker: Option<(BrokerAddress, String)>,
-    /// Name of the cluster, by which its brokers have their node ids.
+    /// The name of the cluster, from which node IDs are derived.
     pub cluster: String,
-    /// The cluster, on which is told what many of its topics have in common.
+    /// The cluster, which receives the Events that many of its topics have in common.
     pub among: Option<ObjectReference>,
     /// The token of the brokers' admin API.
     pub token: Option<Token>,
-    /// What the broker said of the topic, if it has one of the name.
+    /// The state that the broker reported, if the topic exists.
     pub state: Option<Arc<TopicState>>,
 }
 
-/// A cluster that is Ready, as one of its topics deals with it.
 struct ReadyCluster<'a> {
     uid: &'a str,
     replicates: bool,
@@ -46,8 +44,7 @@ struct ReadyCluster<'a> {
     token: Option<Token>,
 }
 
-/// Looks at a topic in the phase `recorded`: that of its status, or one that it passed through
-/// since and that was not written.
+/// Observes a topic. `recorded` is the phase in its status, or a later one that was not written.
 pub(crate) async fn observe_topic(
     observer: &Observer,
     topic: &RivvenTopic,
@@ -56,12 +53,12 @@ pub(crate) async fn observe_topic(
     let (requested, older) = (topic.requested(), older_duplicate(&observer.caches, topic));
     let reference = &topic.spec.cluster_ref;
     let namespace = topic.namespace().unwrap_or_default();
-    let (home, cluster_name) = reference.target(&namespace);
+    let (cluster_ns, cluster_name) = reference.target(&namespace);
     let cluster = resolve_cluster(&observer.caches, &namespace, reference);
-    let ready = ready_cluster(observer, home, cluster_name, &cluster).await;
-    let is_asked = requested.problems.is_empty() && older.is_none();
+    let ready = ready_cluster(observer, cluster_ns, cluster_name, &cluster).await;
+    let is_valid = requested.problems.is_empty() && older.is_none();
     let (reported, state) = match &ready {
-        Some(ready) if is_asked => describe_topic(observer, topic, &requested.topic, ready).await,
+        Some(ready) if is_valid => describe_topic(observer, topic, &requested.topic, ready).await,
         _ => (fsm::Reported::NotAsked, None),
     };
     let acls = if ready.is_some() {
@@ -85,9 +82,14 @@ pub(crate) async fn observe_topic(
             .annotations()
             .get(names::ADOPT_TOPIC)
             .is_some_and(|value| value == "true"),
-        adoptable: home == namespace
-            || is_adoptable(&observer.caches, home, cluster_name, &topic.topic_name()),
-        unread: unreadable_scopes::<RivvenTopic>(&observer.caches, home, cluster_name)
+        adoptable: cluster_ns == namespace
+            || is_adoptable(
+                &observer.caches,
+                cluster_ns,
+                cluster_name,
+                &topic.topic_name(),
+            ),
+        unread: unreadable_scopes::<RivvenTopic>(&observer.caches, cluster_ns, cluster_name)
             .first()
             .map(describe_scope),
         requested,
@@ -100,7 +102,7 @@ pub(crate) async fn observe_topic(
     let among = observer
         .caches
         .clusters
-        .get(home, cluster_name)
+        .get(cluster_ns, cluster_name)
         .map(|cluster| cluster.object_ref(&()));
     TopicView {
         observation,
@@ -114,7 +116,7 @@ pub(crate) async fn observe_topic(
 
 async fn ready_cluster<'a>(
     observer: &Observer,
-    home: &str,
+    cluster_ns: &str,
     name: &str,
     cluster: &'a fsm::Cluster,
 ) -> Option<ReadyCluster<'a>> {
@@ -128,7 +130,7 @@ async fn ready_cluster<'a>(
         return None;
     };
     let key = ObjectKey {
-        namespace: home,
+        namespace: cluster_ns,
         name,
         uid,
     };
@@ -142,14 +144,13 @@ async fn ready_cluster<'a>(
     })
 }
 
-/// What the broker says of a topic.
 async fn describe_topic(
     observer: &Observer,
     topic: &RivvenTopic,
     name: &str,
     cluster: &ReadyCluster<'_>,
 ) -> (fsm::Reported, Option<Arc<TopicState>>) {
-    let Some((address, incarnation)) = &cluster.broker else {
+    let Some((address, container)) = &cluster.broker else {
         return (fsm::Reported::NotAsked, None);
     };
     if let Some(why) = Box::pin(canary::blocks_topic_changes(
@@ -163,11 +164,11 @@ async fn describe_topic(
     }
     let (replicates, token) = (cluster.replicates, cluster.token.as_ref());
     let mark = topic.annotations().get(names::TOPIC_MARK);
-    // Without a mark the operator never asked the broker to make it for this object.
+    // Without the ownership annotation, the operator never tried to create it for this object.
     let tried = mark.is_some();
     let state = match observer
         .brokers
-        .describe_topic(address, incarnation, name, replicates, tried, token)
+        .describe_topic(address, container, name, replicates, tried, token)
         .await
     {
         Ok(Some(state)) => state,
@@ -181,16 +182,16 @@ async fn describe_topic(
             );
         }
     };
-    let made_at = topic
+    let created_at = topic
         .annotations()
         .get(names::TOPIC_MADE_AT)
         .and_then(|at| at.parse().ok());
-    let is_made_here = mark.is_some_and(|mark| mark == cluster.uid);
-    let left_over = match made_at.filter(|_| is_made_here && !replicates) {
-        Some(made_at) => {
+    let is_ours = mark.is_some_and(|mark| mark == cluster.uid);
+    let left_over = match created_at.filter(|_| is_ours && !replicates) {
+        Some(created_at) => {
             observer
                 .brokers
-                .leftover_records(address, incarnation, (name, state.partitions), made_at)
+                .leftover_records(address, container, (name, state.partitions), created_at)
                 .await
         }
         None => Ok(Vec::new()),
@@ -198,7 +199,7 @@ async fn describe_topic(
     let reported = match left_over {
         Ok(none) if none.is_empty() => fsm::Reported::Present {
             partitions: state.partitions,
-            // A broker that runs alone holds one copy of each partition.
+            // A standalone broker holds one replica of each partition.
             replication: if replicates {
                 state.replication
             } else {
@@ -214,10 +215,10 @@ async fn describe_topic(
     (reported, Some(state))
 }
 
-/// Whether the owner of a cluster lets objects of other namespaces take over a topic. Who has
-/// named none gives them all, as earlier releases did.
-fn is_adoptable(caches: &Caches, home: &str, cluster: &str, topic: &str) -> bool {
-    let found = caches.clusters.get(home, cluster);
+/// Returns true if the cluster lets objects in other namespaces adopt the topic. Without the
+/// annotation, all topics are adoptable, as in earlier releases.
+fn is_adoptable(caches: &Caches, cluster_ns: &str, cluster: &str, topic: &str) -> bool {
+    let found = caches.clusters.get(cluster_ns, cluster);
     let named = found.as_ref().and_then(|found| {
         found
             .0
@@ -229,11 +230,11 @@ fn is_adoptable(caches: &Caches, home: &str, cluster: &str, topic: &str) -> bool
     named.is_none_or(|named| named.split(',').any(|name| name.trim() == topic))
 }
 
-/// Whether the access rules of a topic whose cluster is Ready are in force.
+/// Returns the state of a topic's ACLs. Its cluster must be Ready.
 pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
     let own = topic.namespace().unwrap_or_default();
-    let (home, cluster_name) = topic.spec.cluster_ref.target(&own);
-    let found = caches.clusters.get(home, cluster_name);
+    let (cluster_ns, cluster_name) = topic.spec.cluster_ref.target(&own);
+    let found = caches.clusters.get(cluster_ns, cluster_name);
     let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
         return Acls::None;
     };
@@ -243,7 +244,7 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
     let (map, name) = (
         caches
             .config_maps
-            .get(home, &names::config_map(cluster_name)),
+            .get(cluster_ns, &names::config_map(cluster_name)),
         topic.topic_name(),
     );
     match map
@@ -265,8 +266,8 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
                 .annotations()
                 .get(broker::capabilities::ANNOTATION)
                 .map(String::as_str);
-            let able = capabilities_of(version, cluster.spec.replicas, annotation);
-            match (able.is_ok_and(|able| able.acls), cluster.spec.auth.enabled) {
+            let caps = capabilities_of(version, cluster.spec.replicas, annotation);
+            match (caps.is_ok_and(|caps| caps.acls), cluster.spec.auth.enabled) {
                 (false, _) => Acls::NotSupported,
                 (true, false) => Acls::Anybody,
                 (true, true) => Acls::Missing,

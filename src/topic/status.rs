@@ -47,8 +47,7 @@ pub fn build(
                 status.cluster_uid = Some(uid.clone());
             }
         }
-        // Not asked, or no answer: what was read last stays, and the condition says that it may be
-        // old.
+        // Without a fresh response, keep the last values. A condition says that they may be stale.
         Reported::NotAsked | Reported::Unknown { .. } | Reported::LeftOver { .. } => {
             if let Some(before) = before {
                 status.partitions = before.partitions;

@@ -7,8 +7,8 @@ use crate::cluster::observe::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::names;
 
-/// Tells one broker of all. If the cluster was formed meanwhile, the broker refuses, and the next
-/// reconcile sees it.
+/// Sends the member list to one broker. If the cluster has formed in the meantime, the broker
+/// refuses, and the next reconcile observes that.
 pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u32) -> StepResult {
     let (Some((_, address)), Some(token)) = (view.members.get(founder as usize), &view.token)
     else {
@@ -16,8 +16,8 @@ pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u3
             "a bootstrap was decided without a broker or its token".to_owned(),
         ));
     };
-    let wanted = view.members.iter().take(view.observation.replicas as usize);
-    let members: Vec<Member> = wanted.map(|(member, _)| member.clone()).collect();
+    let desired = view.members.iter().take(view.observation.replicas as usize);
+    let members: Vec<Member> = desired.map(|(member, _)| member.clone()).collect();
     brokers.bootstrap(address, token, &members).await?;
     Ok(format!(
         "{} was told of {} members",
@@ -26,9 +26,9 @@ pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u3
     ))
 }
 
-/// The controller's leader makes changes of members and replicas. If another broker leads by now,
-/// this one refuses, and the next reconcile sees it.
-pub(super) async fn at_leader(
+/// Sends a change of members or replicas to the controller leader. If leadership has moved, the
+/// broker refuses, and the next reconcile observes that.
+pub(super) async fn run_on_leader(
     cluster: &str,
     view: &ClusterView,
     brokers: &Brokers,
@@ -46,14 +46,14 @@ pub(super) async fn at_leader(
     };
     let (outcome, note) = match step {
         Step::AddLearner { ordinal } => {
-            let Some((joins, _)) = member(*ordinal) else {
+            let Some((learner, _)) = member(*ordinal) else {
                 return Err(StepError::Internal(format!(
                     "broker {ordinal} was not looked at"
                 )));
             };
             (
-                brokers.add_learner(leader, token, joins).await,
-                format!("{} learns what the others know", joins.node_id),
+                brokers.add_learner(leader, token, learner).await,
+                format!("{} learns what the others know", learner.node_id),
             )
         }
         Step::ChangeVoters { voters } => {
@@ -100,8 +100,7 @@ pub(super) async fn at_leader(
     };
     match outcome {
         Ok(()) => Ok(note),
-        // A broker that has much to learn takes its time: the next look sees how far it is, and
-        // nothing is called twice.
+        // Catching up can be slow. The next reconcile observes progress and repeats no request.
         Err(broker::Error::Timeout(limit)) => Ok(format!("{note}; not answered within {limit:?}")),
         Err(error) => Err(error.into()),
     }

@@ -1,4 +1,4 @@
-//! The writes for the canary topic.
+//! Creates the canary topic and records its state.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -25,8 +25,8 @@ pub(super) async fn create_canary(
         return Err(StepError::Internal("the cluster has no broker".to_owned()));
     };
     if recorded(cluster).created {
-        // Closes the race with a watch that is behind: the topic may be missing because another
-        // container has started on an empty volume.
+        // Closes the race with a stale cache: the topic may be missing because another container
+        // has started on an empty volume.
         let live = executor
             .api::<Pod>(&address.namespace)
             .get_opt(&address.pod)
@@ -41,7 +41,7 @@ pub(super) async fn create_canary(
         container_id: container.to_owned(),
         name: canary::topic(&cluster.uid().unwrap_or_default()),
     };
-    // The next reconcile reports a disk that fails. Without its canary a broker still serves.
+    // The next reconcile reports a failing disk. A broker still serves without its canary.
     topic
         .create()
         .await
@@ -49,7 +49,7 @@ pub(super) async fn create_canary(
     Ok(format!("topic {} created", topic.name))
 }
 
-/// With the `resourceVersion`, so that it cannot undo a person's confirmation of a loss.
+/// Sends the `resourceVersion`, so that the write cannot undo a user's confirmation of data loss.
 pub(crate) async fn record_canary(
     executor: &Executor,
     cluster: &mut RivvenCluster,

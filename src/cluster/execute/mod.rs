@@ -1,4 +1,4 @@
-//! The steps of a cluster.
+//! Executes the steps of a cluster.
 
 mod admin;
 pub(crate) mod canary;
@@ -14,7 +14,7 @@ use rivven_fsm::cluster::canary::State;
 use rivven_fsm::cluster::{Object, Restored, quantity};
 use serde_json::{Value, json};
 
-use self::admin::{at_leader, bootstrap};
+use self::admin::{bootstrap, run_on_leader};
 use self::canary::{create_canary, record_canary};
 use self::races::{ensure_claims_not_deleted, ensure_size_not_requested};
 use super::observe::ClusterView;
@@ -28,7 +28,7 @@ use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
-/// Runs one step of a cluster. The answer is what was done, for a person.
+/// Runs one step and returns a message that describes what was done.
 pub(crate) async fn cluster_step(
     executor: &Executor,
     cluster: &RivvenCluster,
@@ -70,8 +70,8 @@ async fn run_step(
         Step::AddFinalizer => {
             let mut cluster = cluster.clone();
             if view.closed {
-                let marks = cluster.annotations_mut();
-                marks.insert(names::CLIENTS.to_owned(), "named".to_owned());
+                let annotations = cluster.annotations_mut();
+                annotations.insert(names::CLIENTS.to_owned(), "named".to_owned());
             }
             executor
                 .set_finalizer(&cluster, true)
@@ -96,13 +96,13 @@ async fn run_step(
             if cluster.annotations().contains_key(names::CANARY) {
                 record_canary(executor, &mut cluster.clone(), &State::default()).await?;
             }
-            let mark = json!({ names::RESTORING: null });
-            let patch = json!({ "metadata": { "uid": uid, "annotations": mark } });
+            let annotations = json!({ names::RESTORING: null });
+            let patch = json!({ "metadata": { "uid": uid, "annotations": annotations } });
             executor
                 .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
                 .await?;
             let Restored { point, records } = restored;
-            // The pod that knows them may be gone.
+            // The pod that reported the restore point and the count may be gone.
             let what = if point.is_empty() {
                 "the records of the backup".to_owned()
             } else {
@@ -111,7 +111,7 @@ async fn run_step(
             Ok(format!("volume claim {claim} holds {what}"))
         }
         Step::AdoptVolume { claim, uid } => {
-            // All labels: the watches see it by them.
+            // Set all labels, because the watches select by them.
             let mut labels = json!(names::labels(&name));
             labels[names::CLUSTER_UID] = json!(cluster.uid());
             let patch = json!({ "metadata": { "uid": uid, "labels": labels } });
@@ -126,8 +126,8 @@ async fn run_step(
         }
         Step::RecordCanary(state) => record_canary(executor, &mut cluster.clone(), state).await,
         Step::MarkFormed => {
-            let mark = json!({ names::FORMED: cluster.uid() });
-            let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": mark } });
+            let annotations = json!({ names::FORMED: cluster.uid() });
+            let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": annotations } });
             executor
                 .merge::<RivvenCluster>(&namespace, &name, patch)
                 .await?;
@@ -155,9 +155,9 @@ async fn run_step(
                 .observation
                 .seen_at
                 .to_rfc3339_opts(SecondsFormat::Secs, true);
-            let asked = json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
+            let request = json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
             let patch = json!({
-                "metadata": { "uid": uid, "annotations": asked },
+                "metadata": { "uid": uid, "annotations": request },
                 "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
             });
             executor
@@ -185,8 +185,8 @@ async fn run_step(
             ))
         }
         Step::RecordGrowth { claim, uid, bytes } => {
-            let note = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
-            let patch = json!({ "metadata": { "uid": uid, "annotations": note } });
+            let value = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
+            let patch = json!({ "metadata": { "uid": uid, "annotations": value } });
             executor
                 .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
                 .await?;
@@ -206,8 +206,7 @@ async fn run_step(
         }
         Step::Scale { uid, replicas } => {
             let set = names::stateful_set(&name);
-            // By the version that was looked at: a larger one that somebody just asked for is
-            // not lowered unseen.
+            // The `resourceVersion` keeps this from undoing a concurrent scale-out.
             let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
             let metadata =
                 json!({ "uid": uid, "resourceVersion": live["metadata"]["resourceVersion"] });
@@ -223,15 +222,14 @@ async fn run_step(
             Ok(format!("pod {pod}, which no StatefulSet keeps, is stopped"))
         }
         Step::RecordMoves { moves } => {
-            let note = if moves.is_empty() {
+            let value = if moves.is_empty() {
                 Value::Null
             } else {
                 json!(moves::text(moves))
             };
-            // With the version: a note that was made from a view of the past must not replace a
-            // later one.
+            // The `resourceVersion` keeps a stale list of moves from replacing a newer one.
             let version = cluster.resource_version();
-            let metadata = json!({ "uid": cluster.uid(), "resourceVersion": version, "annotations": { names::MOVES: note } });
+            let metadata = json!({ "uid": cluster.uid(), "resourceVersion": version, "annotations": { names::MOVES: value } });
             executor
                 .merge::<RivvenCluster>(&namespace, &name, json!({ "metadata": metadata }))
                 .await?;
@@ -256,8 +254,8 @@ async fn run_step(
         | Step::TransferController { .. }
         | Step::ElectLeaders { .. }
         | Step::Reassign { .. } => {
-            let outcome = at_leader(&name, view, brokers, step).await;
-            // Earlier answers are outdated, whether the call took effect or its reply was lost.
+            let outcome = run_on_leader(&name, view, brokers, step).await;
+            // Cached responses are stale, even after an error: only the response may be lost.
             brokers
                 .invalidate(view.members.iter().map(|(_, address)| address))
                 .await;
@@ -271,8 +269,7 @@ async fn run_step(
             ))
         }
         Step::DeleteStatefulSet { uid } => {
-            // Foreground: the set stays until its pods are gone, so "the set is gone" means
-            // that the brokers stopped.
+            // With foreground deletion, the StatefulSet is gone only once its brokers have stopped.
             let set = names::stateful_set(&name);
             executor
                 .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Foreground))
@@ -297,7 +294,7 @@ async fn run_step(
     }
 }
 
-/// Notes on the StatefulSet that the rollout of its template was halted.
+/// Records on the StatefulSet that the rollout of its template was halted.
 async fn halt_rollout(
     executor: &Executor,
     namespace: &str,
@@ -315,8 +312,7 @@ async fn halt_rollout(
         ),
     };
     let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
-    // By the version that was looked at: the template must still be the one that is said to be
-    // broken.
+    // The `resourceVersion` ensures that the template is still the one that failed.
     let metadata = json!({
         "uid": live["metadata"]["uid"],
         "resourceVersion": live["metadata"]["resourceVersion"],
@@ -331,58 +327,57 @@ async fn halt_rollout(
 
 async fn apply_object(executor: &Executor, view: &ClusterView, object: Object) -> StepResult {
     let secret = match object {
-        Object::AuthSecret => Some(keys(view)?),
+        Object::AuthSecret => Some(secret_data(view)?),
         _ => None,
     };
-    let remains = match object {
-        Object::StatefulSet => replaced(view),
+    let previous = match object {
+        Object::StatefulSet => replaced_set(view),
         _ => None,
     };
-    let live = view.live.get(&object).or(remains.as_ref());
+    let live = view.live.get(&object).or(previous.as_ref());
     executor
         .write(view.desired.get(&object), live, secret)
         .await
 }
 
-/// What is left of a StatefulSet that is being replaced.
-fn replaced(view: &ClusterView) -> Option<Value> {
+/// Returns the fields that were saved from a StatefulSet that is being replaced.
+fn replaced_set(view: &ClusterView) -> Option<Value> {
     let map = view.desired.get(&Object::ConfigMap)?;
-    let note = map["metadata"]["annotations"][names::REPLACED].as_str()?;
-    serde_json::from_str(note).ok()
+    let value = map["metadata"]["annotations"][names::REPLACED].as_str()?;
+    serde_json::from_str(value).ok()
 }
 
-/// The content of the operator's own Secret of a cluster: the token, made once, and its login where
-/// brokers have users.
-fn keys(view: &ClusterView) -> Result<Value, StepError> {
+/// Returns the auth Secret's data: the token, generated once, and the operator's login, if any.
+fn secret_data(view: &ClusterView) -> Result<Value, StepError> {
     let token = view
         .token
         .as_ref()
         .map_or_else(random_hex, |token| Ok(token.text().to_owned()))?;
-    let mut keys = json!({ names::TOKEN_KEY: token });
+    let mut secret_data = json!({ names::TOKEN_KEY: token });
     if let Some((username, password)) = view.login.as_ref().map(Login::parts) {
-        keys[names::USERNAME_KEY] = json!(username);
-        keys[names::PASSWORD_KEY] = json!(password);
+        secret_data[names::USERNAME_KEY] = json!(username);
+        secret_data[names::PASSWORD_KEY] = json!(password);
     }
-    Ok(keys)
+    Ok(secret_data)
 }
 
-/// Remembers what became of a step of a cluster.
+/// Records or clears the rejection of a volume expansion or an eviction.
 pub(super) fn remember_outcome(
     executor: &Executor,
     step: &Step,
     outcome: StepResult,
 ) -> StepResult {
     match (step, outcome) {
-        // A volume that may not grow holds only its own growth up.
+        // A rejected expansion blocks only that volume's expansion.
         (ExpandVolume { uid, bytes, .. } | TryExpansion { uid, bytes, .. }, Err(error))
             if error.is_refusal() =>
         {
             rejections::record_size(&executor.memory, uid, *bytes, error.to_string());
             Err(error.into_remembered_rejection())
         }
-        (RestartPod { uid, .. }, Err(StepError::Held(words))) => {
-            rejections::record_eviction(&executor.memory, uid, words.clone());
-            Err(StepError::Held(words))
+        (RestartPod { uid, .. }, Err(StepError::Held(message))) => {
+            rejections::record_eviction(&executor.memory, uid, message.clone());
+            Err(StepError::Held(message))
         }
         (
             ExpandVolume { uid, .. } | TryExpansion { uid, .. } | RestartPod { uid, .. },

@@ -9,8 +9,8 @@ use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
-/// Closes the race between a volume claim that somebody has just deleted and a watch that is
-/// behind: the claim's records would go with the broker that the step stops.
+/// Closes the race between the deletion of a volume claim and a stale cache: stopping the broker
+/// would release the claim and lose its records.
 pub(super) async fn ensure_claims_not_deleted(
     executor: &Executor,
     namespace: &str,
@@ -35,8 +35,8 @@ pub(super) async fn ensure_claims_not_deleted(
     Ok(())
 }
 
-/// Closes the race between a request for a size and a watch that is behind: it would be made
-/// again, and seem to be of a later time.
+/// Closes the race between a resize request and a stale cache: the request would be repeated with a
+/// later timestamp.
 pub(super) async fn ensure_size_not_requested(
     executor: &Executor,
     namespace: &str,
@@ -46,7 +46,7 @@ pub(super) async fn ensure_size_not_requested(
 ) -> Result<(), StepError> {
     let mut seen = view.observation.claims();
     if seen.any(|seen| seen.name == claim && seen.asked == Some(bytes)) {
-        // It is asked for once more, as a person has changed the request or it was refused.
+        // The repeat is deliberate: a user changed the request, or it was rejected.
         return Ok(());
     }
     let api = executor.api::<PersistentVolumeClaim>(namespace);

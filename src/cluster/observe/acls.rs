@@ -1,5 +1,4 @@
-//! The access rules of topics: all of a cluster for its ConfigMap, and whether those of one topic
-//! stand there.
+//! Collects the ACLs of a cluster's topics for its ConfigMap.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,11 +17,11 @@ use crate::shared::acls::{self, Rules};
 use crate::shared::cluster_ref::unreadable_scopes;
 use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
-/// How long what was gathered counts. A cluster's own ConfigMap wakes it: while thousands of topics
-/// are made, each with rules, it would be written without an end.
+/// Collected ACLs are reused for this long. Each write of the ConfigMap triggers a reconcile, so it
+/// would otherwise be rewritten continuously while thousands of topics with ACLs are created.
 pub const ACL_DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// Whether the spec of a topic as it is now was looked at, and is not refused.
+/// Returns true if the current generation of a topic was reconciled and accepted.
 pub fn is_accepted(topic: &RivvenTopic) -> bool {
     topic.status.as_ref().is_some_and(|status| {
         let accepted =
@@ -32,7 +31,7 @@ pub fn is_accepted(topic: &RivvenTopic) -> bool {
     })
 }
 
-/// Puts the access rules of all topics of a cluster into its ConfigMap.
+/// Adds the ACLs of all topics of a cluster to its desired ConfigMap.
 pub(super) fn add_acls(
     caches: &Caches,
     memory: &Memory,
@@ -67,29 +66,27 @@ pub(super) fn add_acls(
     desired["data"][names::ACLS_KEY] = Value::String(file);
 }
 
-/// Of a topic whose spec is refused, or was not looked at yet, the rules stay as they are
-/// `written`: a number of partitions that cannot be must not cut its clients off. So they do
-/// where the object that says them cannot be read.
+/// A topic keeps its `written` ACLs if its spec is refused, unreadable or not reconciled yet: an
+/// invalid partition count must not lock out its clients.
 fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rules {
-    let (home, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let all_read = unreadable_scopes::<RivvenTopic>(caches, &home, &name).is_empty();
+    let (cluster_ns, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let all_read = unreadable_scopes::<RivvenTopic>(caches, &cluster_ns, &name).is_empty();
     let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
-    for (namespace, name) in caches.topic_names.of(Some((&home, &name))) {
+    for (namespace, name) in caches.topic_names.of(Some((&cluster_ns, &name))) {
         let Some(found) = caches.topics.get(&namespace, &name) else {
             continue;
         };
         let topic = found.unpack();
         let is_read = topic.is_ok();
-        // Most topics have no rules, and then matter only to what may be said
-        // elsewhere.
-        let counts = |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
-        let topic = topic.ok().or_else(|| found.outline()).filter(counts);
+        // Most topics have no ACLs. Those matter only if they or other topics are unreadable.
+        let matters = |topic: &RivvenTopic| !(is_read && all_read && topic.spec.acls.is_empty());
+        let topic = topic.ok().or_else(|| found.outline()).filter(matters);
         let Some(topic) = topic.filter(|topic| is_claimed_on(topic, cluster)) else {
             continue;
         };
         let name = topic.topic_name();
         if !manages_topic(caches, &topic, cluster) {
-            // Its earlier rules are not kept for an object that cannot be read.
+            // Do not keep its previous ACLs on behalf of an unreadable object.
             known.insert(name);
             continue;
         }
@@ -103,7 +100,7 @@ fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rule
     }
     if !all_read {
         let others = acls::entries_except(written, &known);
-        rules.entry(home).or_default().extend(others);
+        rules.entry(cluster_ns).or_default().extend(others);
     }
     rules
 }

@@ -1,5 +1,4 @@
-//! Fourth stage: which spec is in force, the requested one or the one accepted last. Nothing is
-//! read here.
+//! Chooses the spec in force: the requested one or an earlier one. Does no I/O.
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
@@ -17,25 +16,23 @@ use crate::broker::capabilities;
 use crate::cluster::render;
 use crate::names;
 
-/// Which spec is in force, and what follows from that.
+/// The spec in force, and the values derived from it.
 pub(super) struct Chosen {
     pub(super) admission: fsm::Admission,
     /// `None`: no spec was ever accepted.
     pub(super) in_force: Option<Box<Revision>>,
-    /// The requested spec, whether it is accepted or not, with the generation that its pods would
-    /// have.
+    /// The requested spec, accepted or not, with the generation that its pods would have.
     pub(super) requested: Box<Revision>,
-    /// The hash of the pod template that the requested spec makes.
+    /// The hash of the requested spec's pod template.
     pub(super) template: String,
-    /// The rollout that was halted, as long as that holds.
+    /// The halted rollout, while the halt applies.
     pub(super) halt: Option<Halt>,
     /// The certificate that the spec in force names.
     pub(super) certificate: Verdict,
-    /// How large the volumes are to be, in bytes: by the spec in force, or as they have grown by
-    /// themselves.
+    /// The desired volume size: from the spec in force, or from automatic expansion.
     pub(super) storage_bytes: u64,
-    /// The brokers ran well on another template than the one that they run by now.
-    pub(super) has_way_back: bool,
+    /// The last proven pod template differs from the current one.
+    pub(super) can_roll_back: bool,
 }
 
 pub(super) fn choose(
@@ -47,31 +44,31 @@ pub(super) fn choose(
     input: &render::Input<'_>,
     now: DateTime<Utc>,
 ) -> Chosen {
-    let judge = |spec: &RivvenClusterSpec| {
+    let validate = |spec: &RivvenClusterSpec| {
         let host = |ordinal| names::host(input.name, input.namespace, ordinal, input.domain);
-        certificate::judge(
+        certificate::validate(
             references.certificate(spec),
             spec,
             host,
-            stored.carried.as_ref(),
+            stored.live_material.as_ref(),
             now,
         )
     };
     let (history, spec) = (&stored.history, &stored.cluster.spec);
-    let certificate = judge(spec);
+    let certificate = validate(spec);
     let input = render::Input {
         certificate: certificate.material.as_ref(),
         ..*input
     };
-    let requested = history.settled(&stored.requested, &input);
+    let requested = history.with_generation(&stored.requested, &input);
     let template = requested.template(&input);
     let running = stored.running();
     let is_other = |proven: &Revision| {
         proven != running && proven.template(&input) != running.template(&input)
     };
-    let has_way_back =
+    let can_roll_back =
         stored.stateful_set.is_some() && history.proven.as_ref().is_some_and(is_other);
-    let halt = history.standing_halt(&template, &reported.brokers).cloned();
+    let halt = history.active_halt(&template, &reported.brokers).cloned();
     // In a halted rollout the last proven spec is in force.
     let accepted = if halt.is_some() {
         &history.proven
@@ -85,7 +82,7 @@ pub(super) fn choose(
         not_allowed: allowed.refused_of_cluster(spec),
         prerequisites: references.prerequisites(spec, &certificate),
         certificate_problem: certificate.problem.clone(),
-        certificate_divides: certificate.divides.clone(),
+        certificate_divides: certificate.trust_error.clone(),
         halted: halt.as_ref().map(|halt| halt.message.clone()),
         ..candidate(stored, reported, &requested)
     });
@@ -102,7 +99,7 @@ pub(super) fn choose(
     let other = in_force
         .as_ref()
         .filter(|revision| revision.spec.tls != spec.tls)
-        .map(|revision| judge(&revision.spec));
+        .map(|revision| validate(&revision.spec));
     let storage_bytes = storage_bytes(
         in_force.as_ref().map_or(spec, |revision| &revision.spec),
         &reported.brokers,
@@ -116,7 +113,7 @@ pub(super) fn choose(
         halt,
         certificate,
         storage_bytes,
-        has_way_back,
+        can_roll_back,
     }
 }
 
@@ -129,7 +126,7 @@ impl Chosen {
     }
 }
 
-/// The requested spec by itself, and what the running brokers hold.
+/// Builds the admission input from the requested spec and the state of the running brokers.
 fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> fsm::Candidate {
     let mut spec = stored.cluster.spec.requested(stored.key.name);
     if let Err(problem) = requested.check() {
@@ -152,7 +149,7 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
         },
         moves: stored.moves.clone(),
         provisioned_bytes: provisioned(&reported.brokers),
-        forced_version: undone_upgrade(stored, reported).or_else(|| {
+        forced_version: safe_rollback(stored, reported).or_else(|| {
             stored
                 .cluster
                 .annotations()
@@ -163,8 +160,8 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
     }
 }
 
-/// The requested version, if it goes back from one that is known to have never started.
-fn undone_upgrade(stored: &Stored<'_>, reported: &Reported) -> Option<String> {
+/// Returns the requested version if it rolls back from one that is known never to have started.
+fn safe_rollback(stored: &Stored<'_>, reported: &Reported) -> Option<String> {
     let [fsm::Broker { pod: Some(pod), .. }] = &reported.brokers[..] else {
         return None;
     };
@@ -173,13 +170,12 @@ fn undone_upgrade(stored: &Stored<'_>, reported: &Reported) -> Option<String> {
         Some(from) => from.allows(version, pod),
         None => stored.is_first_pod && pod.has_started() == Some(false),
     };
-    let goes_back = version_key(version) < version_key(stored.running().spec.release());
-    (never_started && goes_back).then(|| version.to_owned())
+    let is_rollback = version_key(version) < version_key(stored.running().spec.release());
+    (never_started && is_rollback).then(|| version.to_owned())
 }
 
-/// The partitions of brokers that are not noted to be one cluster yet. While the first broker,
-/// which is told before all others, belongs to none, they hold no partition: then also brokers that
-/// cannot be reached may be taken back.
+/// Returns the partitions of a cluster that is not marked as formed. There are none while the
+/// founder, which is bootstrapped first, is no member, so even unreachable brokers may be removed.
 fn before_formation(reported: &Reported) -> fsm::Partitions {
     let first = reported
         .brokers
@@ -194,7 +190,7 @@ fn before_formation(reported: &Reported) -> fsm::Partitions {
     }
 }
 
-/// The largest capacity of a volume that is proven to be the cluster's.
+/// Returns the largest capacity among the volumes that are known to belong to the cluster.
 fn provisioned(brokers: &[fsm::Broker]) -> Option<u64> {
     let claims = brokers.iter().filter_map(|broker| broker.claim.as_ref());
     claims

@@ -1,4 +1,4 @@
-//! Third stage: what the brokers say.
+//! Queries the brokers for their health, membership and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +18,23 @@ use crate::shared::auth_secret::{AuthSecret, read_auth_secret};
 use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::credentials::{Credentials, credentials_for};
 
-/// What the brokers of a cluster say, and how they are reached.
+/// The state that the brokers report, and the credentials to reach them.
 pub(super) struct Reported {
-    /// Every broker that should exist by the running spec, or of which a pod or a claim does.
+    /// Every broker that the running spec requires, or that has a pod or a claim.
     pub(super) brokers: Vec<fsm::Broker>,
     pub(super) partitions: fsm::Partitions,
     pub(super) credentials: Credentials,
-    /// The operator's own Secret. `None`: no broker runs yet, so it was not read.
+    /// The auth Secret. `None`: not read, because no spec is accepted or the cluster is deleted.
     pub(super) secret: Option<AuthSecret>,
 }
 
-/// How the brokers of one cluster are asked.
-struct Question<'a> {
+/// The parameters of all requests to the brokers of one cluster.
+struct Query<'a> {
     cluster: ObjectKey<'a>,
     credentials: &'a Credentials,
-    /// How old answers may be, as long as every broker is well.
+    /// The maximum age of cached responses while every broker is healthy.
     freshness: Freshness,
-    /// The token of the admin API. `None`: the broker runs alone.
+    /// The token of the admin API. `None`: the broker is standalone, or the token is unknown.
     token: Option<&'a Token>,
     /// The revision that pods should have.
     revision: Option<&'a str>,
@@ -56,24 +56,24 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     } else {
         Credentials::default()
     };
-    let clusters = running.capabilities().clustering;
-    let question = Question {
+    let clustering = running.capabilities().clustering;
+    let query = Query {
         cluster,
         credentials: &credentials,
         freshness: stored.freshness(),
-        token: keys.map(|keys| &keys.token).filter(|_| clusters),
+        token: keys.map(|keys| &keys.token).filter(|_| clustering),
         revision: stored
             .stateful_set
             .as_ref()
             .and_then(|set| set.update_revision.as_deref()),
     };
     // Without the token, members of a cluster would seem to belong to none.
-    if !clusters || question.token.is_some() {
-        query_health(observer, &question, running.spec.replicas, &mut brokers).await;
+    if !clustering || query.token.is_some() {
+        query_health(observer, &query, running.spec.replicas, &mut brokers).await;
     }
     let replicates = running.as_reported(&brokers).partition_metadata;
     let partitions = if replicates {
-        query_partitions(observer, &question, &brokers).await
+        query_partitions(observer, &query, &brokers).await
     } else {
         fsm::Partitions::Unreplicated
     };
@@ -85,7 +85,7 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     }
 }
 
-/// Every broker that should exist, or of which a pod or a claim does.
+/// Returns every broker that should exist, or that has a pod or a claim.
 fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
     let belongs = |labels: &BTreeMap<String, String>| {
         labels
@@ -130,57 +130,56 @@ fn cached_broker(caches: &Caches, cluster: ObjectKey<'_>, ordinal: u32) -> fsm::
 
 async fn query_health(
     observer: &Observer,
-    question: &Question<'_>,
+    query: &Query<'_>,
     replicas: u32,
     brokers: &mut [fsm::Broker],
 ) {
     let is_settled = |ordinal| {
         brokers
             .iter()
-            .any(|broker| broker.ordinal == ordinal && question.is_settled(broker))
+            .any(|broker| broker.ordinal == ordinal && query.is_settled(broker))
     };
     let all_settled = (0..replicas).all(is_settled);
     let freshness = if all_settled {
-        question.freshness.min(Freshness::Recent)
+        query.freshness.min(Freshness::Recent)
     } else {
         Freshness::Recent
     };
-    query_each(observer, question, freshness, brokers).await;
-    // Answers of different times may contradict each other although every pod is well. Then all
-    // brokers are asked anew.
-    if freshness == Freshness::Settled && question.token.is_some() && !agree(brokers) {
-        query_each(observer, question, Freshness::Recent, brokers).await;
+    query_each(observer, query, freshness, brokers).await;
+    // Cached responses of different ages can disagree even if all pods are healthy. Refresh them.
+    if freshness == Freshness::Settled && query.token.is_some() && !agree(brokers) {
+        query_each(observer, query, Freshness::Recent, brokers).await;
     }
 }
 
-/// Asks every broker that can answer. One that is to become a member is asked before its pod is
-/// ready, as the pod is not ready before the broker is a member.
+/// Queries every broker that can respond. A joining broker is queried before its pod is ready,
+/// because the pod becomes ready only once the broker is a member.
 async fn query_each(
     observer: &Observer,
-    question: &Question<'_>,
+    query: &Query<'_>,
     freshness: Freshness,
     brokers: &mut [fsm::Broker],
 ) {
     let ObjectKey {
         namespace, name, ..
-    } = question.cluster;
+    } = query.cluster;
     let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.settings.domain);
-    let token = question.token;
-    let can_answer = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
-    let answers = brokers.iter().map(|broker| async move {
-        let found = broker_pod(&observer.caches, question.cluster, broker.ordinal);
-        let incarnation = found.as_deref().and_then(pod::container_id);
-        let (Some(pod), Some(incarnation)) = (
-            broker.pod.as_ref().filter(|pod| can_answer(pod)),
-            incarnation,
+    let token = query.token;
+    let can_respond = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
+    let responses = brokers.iter().map(|broker| async move {
+        let found = broker_pod(&observer.caches, query.cluster, broker.ordinal);
+        let container = found.as_deref().and_then(pod::container_id);
+        let (Some(pod), Some(container)) = (
+            broker.pod.as_ref().filter(|pod| can_respond(pod)),
+            container,
         ) else {
             return fsm::Answer::NotAsked;
         };
         let address = broker_address(
             &observer.settings,
-            question.cluster,
+            query.cluster,
             broker.ordinal,
-            question.credentials,
+            query.credentials,
         );
         let inquiry = Inquiry {
             freshness,
@@ -188,32 +187,30 @@ async fn query_each(
             member,
             starts: !pod.is_up(),
         };
-        match observer.brokers.ask(&address, incarnation, &inquiry).await {
+        match observer.brokers.ask(&address, container, &inquiry).await {
             fsm::Answer::TokenRefused { .. } => fsm::Answer::TokenRefused {
-                remedy: token_remedy(question.cluster),
+                remedy: token_remedy(query.cluster),
             },
             answer => answer,
         }
     });
-    let answers = join_all(answers).await;
-    for (broker, answer) in brokers.iter_mut().zip(answers) {
+    let responses = join_all(responses).await;
+    for (broker, answer) in brokers.iter_mut().zip(responses) {
         broker.answer = answer;
     }
 }
 
-/// What the brokers' metadata says of the partitions: the controller's leader is asked, or else
-/// any broker that answers.
+/// Reads partition metadata from the controller leader, or else from any healthy broker.
 async fn query_partitions(
     observer: &Observer,
-    question: &Question<'_>,
+    query: &Query<'_>,
     brokers: &[fsm::Broker],
 ) -> fsm::Partitions {
-    let cluster = question.cluster;
-    let refusals = login_refusals(observer, question, brokers).await;
-    // Brokers of the newest revision read the newest users. If one of them refuses the
-    // operator's login, so would each that restarts from now on. Brokers with earlier users may
-    // refuse it, and another broker is asked.
-    let is_newest = |pod: &fsm::Pod| Some(pod.revision.as_str()) == question.revision;
+    let cluster = query.cluster;
+    let refusals = login_refusals(observer, query, brokers).await;
+    // Brokers on the newest revision have the newest users. If one refuses the operator's login, so
+    // would every broker after a restart. If an older broker refuses it, another is queried.
+    let is_newest = |pod: &fsm::Pod| Some(pod.revision.as_str()) == query.revision;
     let mut newest = brokers
         .iter()
         .filter(|broker| broker.pod.as_ref().is_some_and(is_newest));
@@ -227,65 +224,65 @@ async fn query_partitions(
         let leads = matches!(broker.answer, fsm::Answer::Reported { leader: true, .. });
         (!refusals.contains_key(&broker.ordinal), leads)
     };
-    let asked = brokers
+    let target = brokers
         .iter()
         .filter(|broker| is_healthy(broker))
         .max_by_key(preference);
-    let pod = asked.and_then(|broker| broker_pod(&observer.caches, cluster, broker.ordinal));
-    let (Some(asked), Some(incarnation)) = (asked, pod.as_deref().and_then(pod::container_id))
+    let pod = target.and_then(|broker| broker_pod(&observer.caches, cluster, broker.ordinal));
+    let (Some(target), Some(container)) = (target, pod.as_deref().and_then(pod::container_id))
     else {
         return fsm::Partitions::Unknown {
             why: "no broker answers".to_owned(),
         };
     };
     let mut running = brokers.iter().filter(|broker| broker.pod.is_some());
-    let all_settled = running.all(|broker| is_healthy(broker) && question.is_settled(broker));
+    let all_settled = running.all(|broker| is_healthy(broker) && query.is_settled(broker));
     let freshness = if all_settled {
-        question.freshness
+        query.freshness
     } else {
-        question.freshness.max(Freshness::Recent)
+        query.freshness.max(Freshness::Recent)
     };
     let address = broker_address(
         &observer.settings,
         cluster,
-        asked.ordinal,
-        question.credentials,
+        target.ordinal,
+        query.credentials,
     );
     let ordinal = |node: &str| names::ordinal(cluster.name, node);
     observer
         .brokers
-        .partitions(&address, incarnation, freshness, ordinal)
+        .partitions(&address, container, freshness, ordinal)
         .await
 }
 
-/// Which brokers refuse the operator's login, where there are users, and in what words.
+/// Returns the error of each broker that refuses the operator's login, by ordinal.
 async fn login_refusals(
     observer: &Observer,
-    question: &Question<'_>,
+    query: &Query<'_>,
     brokers: &[fsm::Broker],
 ) -> BTreeMap<u32, String> {
     let mut refusals = BTreeMap::new();
-    if question.credentials.logins.is_empty() {
+    if query.credentials.logins.is_empty() {
         return refusals;
     }
     for broker in brokers {
-        let pod = broker_pod(&observer.caches, question.cluster, broker.ordinal);
-        let Some(incarnation) = pod.as_deref().and_then(pod::container_id) else {
+        let pod = broker_pod(&observer.caches, query.cluster, broker.ordinal);
+        let Some(container) = pod.as_deref().and_then(pod::container_id) else {
             continue;
         };
         let address = broker_address(
             &observer.settings,
-            question.cluster,
+            query.cluster,
             broker.ordinal,
-            question.credentials,
+            query.credentials,
         );
-        let refusal = observer.brokers.refusal(&address, incarnation).await;
+        let refusal = observer.brokers.refusal(&address, container).await;
         refusals.extend(refusal.map(|why| (broker.ordinal, why)));
     }
     refusals
 }
 
-/// Every broker up to the last of these, by ordinal, as a member of the cluster.
+/// Returns the member and the address for every ordinal up to the highest in `brokers`.
 pub(super) fn list_members(
     settings: &Settings,
     cluster: ObjectKey<'_>,
@@ -317,9 +314,8 @@ pub(super) fn list_members(
         .collect()
 }
 
-impl Question<'_> {
-    /// Whether a broker runs as it should and nobody asked for its restart. Then an old answer of
-    /// it will do.
+impl Query<'_> {
+    /// Returns true if a cached response suffices: the pod is up, current and not due to restart.
     fn is_settled(&self, broker: &fsm::Broker) -> bool {
         let stays = |pod: &fsm::Pod| {
             pod.is_up() && !pod.restart_asked && Some(pod.revision.as_str()) == self.revision
@@ -328,7 +324,7 @@ impl Question<'_> {
     }
 }
 
-/// What a person can do about brokers that run with another token than the Secret has.
+/// Returns the advice for users when the brokers' token differs from the one in the Secret.
 fn token_remedy(cluster: ObjectKey<'_>) -> String {
     let ObjectKey {
         namespace, name, ..
@@ -344,10 +340,10 @@ fn is_healthy(broker: &fsm::Broker) -> bool {
     matches!(broker.answer, fsm::Answer::Reported { healthy: true, .. })
 }
 
-/// Whether all brokers that run are healthy, know the same members, and one of them leads.
+/// Returns true if all running brokers are healthy, report the same members and have one leader.
 fn agree(brokers: &[fsm::Broker]) -> bool {
     let running = || brokers.iter().filter(|broker| broker.pod.is_some());
-    let answers = running().filter_map(|broker| match &broker.answer {
+    let responses = running().filter_map(|broker| match &broker.answer {
         fsm::Answer::Reported {
             healthy: true,
             leader,
@@ -356,8 +352,8 @@ fn agree(brokers: &[fsm::Broker]) -> bool {
         } => Some((*leader, membership)),
         _ => None,
     });
-    let answers: Vec<_> = answers.collect();
-    answers.len() == running().count()
-        && answers.iter().filter(|(leads, _)| *leads).count() == 1
-        && answers.windows(2).all(|pair| pair[0].1 == pair[1].1)
+    let responses: Vec<_> = responses.collect();
+    responses.len() == running().count()
+        && responses.iter().filter(|(leads, _)| *leads).count() == 1
+        && responses.windows(2).all(|pair| pair[0].1 == pair[1].1)
 }

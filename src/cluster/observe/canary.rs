@@ -21,7 +21,7 @@ pub(crate) async fn observe(
     let mut canary = Canary::default();
     (canary.namespace, canary.name) = (key.namespace.to_owned(), key.name.to_owned());
     canary.recorded = recorded(cluster);
-    // Brokers that form a cluster report a loss by their membership.
+    // Clustered brokers report data loss through their membership.
     let is_standalone =
         !seen.capabilities.clustering && seen.partitions == Partitions::Unreplicated;
     let is_up = seen

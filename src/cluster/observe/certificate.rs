@@ -12,39 +12,38 @@ use crate::cluster::render;
 use crate::names;
 use crate::shared::certificate::SecretError;
 
-/// A certificate that ends sooner is reported.
-const SOON: TimeDelta = TimeDelta::days(14);
+/// A certificate that expires within this time is reported.
+const EXPIRY_WARNING: TimeDelta = TimeDelta::days(14);
 
 /// The certificate of a spec, and whether brokers may be restarted onto it.
 #[derive(Default)]
 pub(super) struct Verdict {
-    /// The certificate that is rendered. `None`: there is none, nor was there one before.
+    /// The certificate to render. `None`: there is no usable or previous one.
     pub(super) material: Option<render::Material>,
-    /// The Secret that a certificate is waited for in, and why it is not there yet.
+    /// The Secret that the issuer has yet to provide, and the reason.
     pub(super) awaited: Option<String>,
-    /// The certificate ends soon, and nobody is known to renew it.
+    /// The certificate expires soon, and the spec names no issuer to renew it.
     pub(super) ends_soon: bool,
-    /// Why the certificate cannot be used.
+    /// The reason why the certificate is unusable.
     pub(super) problem: Option<String>,
-    /// Why the certificate would cut brokers off from each other.
-    pub(super) divides: Option<String>,
-    /// A Secret that is not there, or could not be looked up.
+    /// The reason why brokers with the old and the new certificate would not trust each other.
+    pub(super) trust_error: Option<String>,
+    /// A Secret that is missing or unreadable.
     pub(super) missing: Option<Prerequisite>,
 }
 
-/// Whether brokers may be restarted onto the certificate that a spec names, and what is rendered.
-/// `carried`: the certificate that brokers which run were rendered with.
-pub(super) fn judge(
+/// Validates the certificate of a spec. On failure, the one `in_use` by the brokers stays rendered.
+pub(super) fn validate(
     read: Option<&Result<Arc<Certificate>, SecretError>>,
     spec: &RivvenClusterSpec,
     host: impl Fn(u32) -> String,
-    carried: Option<&render::Material>,
+    in_use: Option<&render::Material>,
     now: DateTime<Utc>,
 ) -> Verdict {
     let Some(read) = read else {
         return Verdict::default();
     };
-    let material = carried.cloned();
+    let material = in_use.cloned();
     let certificate = match read {
         Ok(certificate) => certificate,
         Err(SecretError::Invalid(why)) => {
@@ -54,19 +53,19 @@ pub(super) fn judge(
                 ..Verdict::default()
             };
         }
-        // The issuer has yet to make it.
-        Err(lack) if spec.tls.issuer_ref.is_some() => {
-            let awaited = material.is_none().then(|| lack.message());
+        // The issuer has not issued it yet.
+        Err(error) if spec.tls.issuer_ref.is_some() => {
+            let awaited = material.is_none().then(|| error.message());
             return Verdict {
                 material,
                 awaited,
                 ..Verdict::default()
             };
         }
-        Err(lack) => {
+        Err(error) => {
             return Verdict {
                 material,
-                missing: Some(lack.prerequisite()),
+                missing: Some(error.prerequisite()),
                 ..Verdict::default()
             };
         }
@@ -76,13 +75,13 @@ pub(super) fn judge(
             .problem(&host, now)
             .map(|why| format!("the certificate cannot be used for {host}: {why}"))
     });
-    let replaced = carried.filter(|carried| spec.replicas > 1 && carried.hash != certificate.hash);
-    let divides = replaced.and_then(|carried| divides(carried, certificate, &host(0), now));
-    if problem.is_some() || divides.is_some() {
+    let replaced = in_use.filter(|in_use| spec.replicas > 1 && in_use.hash != certificate.hash);
+    let trust_error = replaced.and_then(|in_use| trust_error(in_use, certificate, &host(0), now));
+    if problem.is_some() || trust_error.is_some() {
         return Verdict {
             material,
             problem,
-            divides,
+            trust_error,
             ..Verdict::default()
         };
     }
@@ -92,8 +91,10 @@ pub(super) fn judge(
         authorities,
         shown: certificate.shown.clone(),
     });
-    let ends_soon =
-        spec.tls.issuer_ref.is_none() && certificate.problem(&host(0), now + SOON).is_some();
+    let ends_soon = spec.tls.issuer_ref.is_none()
+        && certificate
+            .problem(&host(0), now + EXPIRY_WARNING)
+            .is_some();
     Verdict {
         material,
         ends_soon,
@@ -101,9 +102,8 @@ pub(super) fn judge(
     }
 }
 
-/// Why brokers with the new certificate and brokers with the old one would not connect to each
-/// other, if they would not.
-fn divides(
+/// Returns the reason, if any, why brokers with the old and the new certificate could not connect.
+fn trust_error(
     old: &render::Material,
     new: &Certificate,
     host: &str,
@@ -118,9 +118,8 @@ fn divides(
     })
 }
 
-/// The certificate that the running brokers were rendered with, as the StatefulSet and the
-/// ConfigMap say.
-pub(super) fn carried(set: Option<&Value>, map: Option<&Value>) -> Option<render::Material> {
+/// Returns the certificate of the running brokers, from the live StatefulSet and ConfigMap.
+pub(super) fn in_use(set: Option<&Value>, map: Option<&Value>) -> Option<render::Material> {
     let annotations = set?.pointer("/spec/template/metadata/annotations")?;
     let text = |key: &str| map?["data"].get(key)?.as_str().map(str::to_owned);
     Some(render::Material {

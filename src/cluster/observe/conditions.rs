@@ -13,20 +13,20 @@ use crate::observer::Settings;
 use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::cluster_ref::unreadable_scopes;
 
-/// What is told of a cluster's retention, where it is the operator's to enforce.
+/// Returns the state of a cluster's retention, if the operator enforces it.
 pub(crate) fn retention_status(
     caches: &Caches,
     memory: &Memory,
     cluster: &RivvenCluster,
     observed: &Observation,
 ) -> Option<Enforcement> {
-    let able = &observed.capabilities;
-    let spec =
-        accepted_spec(caches, ObjectKey::of(cluster)).filter(|_| needs_operator_retention(able))?;
-    let told = memory
+    let features = &observed.capabilities;
+    let spec = accepted_spec(caches, ObjectKey::of(cluster))
+        .filter(|_| needs_operator_retention(features))?;
+    let last = memory
         .get(&cluster.uid()?, |state| state.retention_result.clone())
         .unwrap_or_default();
-    let failure = told.failure.or_else(|| {
+    let failure = last.failure.or_else(|| {
         let unread = unreadable_scopes::<RivvenTopic>(caches, &cluster.namespace()?, &cluster.name_any());
         let place = describe_scope(unread.first()?);
         Some(format!(
@@ -37,12 +37,12 @@ pub(crate) fn retention_status(
         scope: retention_scope(&spec),
         segment_bytes: spec.config.log_segment_bytes.try_into().unwrap_or(0),
         volume_bytes: observed.storage_bytes,
-        fewest_bytes: told.fewest_bytes,
+        fewest_bytes: last.fewest_bytes,
         failure,
     })
 }
 
-/// What the spec in force asks for although this installation does not allow it.
+/// Returns the settings of the spec in force that this installation does not allow.
 pub(crate) fn not_allowed_in_force(
     caches: &Caches,
     settings: &Settings,

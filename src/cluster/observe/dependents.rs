@@ -1,4 +1,4 @@
-//! Who refers to a cluster: it is not deleted before them.
+//! Lists the objects that refer to a cluster and so block its deletion.
 
 use kube::ResourceExt;
 
@@ -8,12 +8,11 @@ use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
 
-/// How many are named. A status that takes more than the API server stores would hold the deletion
-/// up.
-const NAMED: usize = 10;
+/// Bounds the status, because one that is too large for the API server would block the deletion.
+const MAX_LISTED: usize = 10;
 
-/// Topics and connects that refer to a cluster, and may, as `Kind namespace/name`, and where
-/// there may be more that cannot be read.
+/// Returns the topics and connects with a permitted reference to a cluster, as `Kind
+/// namespace/name`, followed by the unreadable scopes that may hold more.
 pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<String> {
     let target = (cluster.namespace, cluster.name);
     let may = |namespace: &str| may_refer(caches, cluster.namespace, cluster.name, namespace);
@@ -45,9 +44,9 @@ pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<St
 
     let mut all: Vec<String> = topics.chain(connects).collect();
     all.sort();
-    if all.len() > NAMED {
-        let others = all.len() - NAMED;
-        all.truncate(NAMED);
+    if all.len() > MAX_LISTED {
+        let others = all.len() - MAX_LISTED;
+        all.truncate(MAX_LISTED);
         all.push(format!("{others} more"));
     }
     let mut unread = unreadable_scopes::<RivvenTopic>(caches, cluster.namespace, cluster.name);

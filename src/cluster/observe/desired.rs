@@ -1,4 +1,4 @@
-//! Fifth stage: the objects that the spec in force asks for. Nothing is read here but caches.
+//! Renders the desired objects of the spec in force. Reads only caches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
-/// What the spec in force asks for. Empty while none is, and in a deletion.
+/// The desired objects. Empty if no spec is in force or the cluster is being deleted.
 #[derive(Default)]
 pub(super) struct Desired {
     pub(super) objects: BTreeMap<Object, Value>,
-    /// What the brokers lack until they restart, as their pods are of an earlier generation.
+    /// The risks of running pods of an older generation, until the brokers restart.
     pub(super) outdated: Option<fsm::Outdated>,
 }
 
@@ -46,15 +46,15 @@ pub(super) fn render_desired(
         certificate: chosen.certificate.material.as_ref(),
         ..*input
     };
-    // What a halted rollout goes back to is made as it was, and what is accepted is settled.
-    let settled = (chosen.halt.is_none() && chosen.admission != fsm::Admission::Accepted)
-        .then(|| stored.history.settled(in_force, &input));
-    let revision = settled.as_ref().unwrap_or(in_force);
+    // A rollback keeps its pod generation, and an accepted spec already has the right one.
+    let kept = (chosen.halt.is_none() && chosen.admission != fsm::Admission::Accepted)
+        .then(|| stored.history.with_generation(in_force, &input));
+    let revision = kept.as_ref().unwrap_or(in_force);
     let input = revision.input(&input);
 
     let mut objects = render::cluster_of(revision.generation, &input);
     objects.retain(|object, _| observer.settings.allowed.has(*object));
-    let proven = stored.history.proven_then(
+    let proven = stored.history.next_proven(
         revision,
         &input,
         stored.stateful_set.as_ref(),
@@ -66,29 +66,29 @@ pub(super) fn render_desired(
         versions,
         &reported.brokers,
     );
-    // It must outlive the operator.
+    // The history must survive a restart of the operator.
     for object in [Object::ConfigMap, Object::StatefulSet] {
         if let Some(object) = objects.get_mut(&object) {
-            history::carry(object, revision, proven, chosen.halt.as_ref());
+            history::annotate(object, revision, proven, chosen.halt.as_ref());
             if let Some(from) = &upgrade_from {
                 object["metadata"]["annotations"][names::UPGRADE_FROM] =
                     json!(json!(from).to_string());
             }
         }
     }
-    let remains = remains(stored, chosen.storage_bytes);
+    let carry_over = carry_over(stored, chosen.storage_bytes);
     if let Some(set) = objects.get_mut(&Object::StatefulSet) {
         adjust(set, revision, stored, reported, chosen.storage_bytes);
-        if remains.is_none()
+        if carry_over.is_none()
             && let Some(at) = restarted_by_kubectl(&observer.caches, stored, reported)
         {
             set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
         }
     }
     if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
-        && let Some(home) = operator_namespace(observer, stored.key)
+        && let Some(namespace) = operator_namespace(observer, stored.key)
     {
-        render::admit_operator_of(&home, policy);
+        render::admit_operator_of(&namespace, policy);
     }
     if let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget)
         && reported
@@ -96,14 +96,13 @@ pub(super) fn render_desired(
             .iter()
             .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
     {
-        // The volume goes with its broker, and a drain of the node would stop that as well as
-        // the operator could.
+        // Stopping the broker would delete its volume, so block node drains too.
         budget["spec"]["maxUnavailable"] = json!(0);
     }
     if let Some(map) = objects.get_mut(&Object::ConfigMap)
-        && let Some(remains) = remains
+        && let Some(carry_over) = carry_over
     {
-        map["metadata"]["annotations"][names::REPLACED] = remains;
+        map["metadata"]["annotations"][names::REPLACED] = carry_over;
     }
     if let Some(map) = objects.get_mut(&Object::ConfigMap)
         && input.capabilities.acls
@@ -119,9 +118,8 @@ pub(super) fn render_desired(
     }
 }
 
-/// When `kubectl rollout restart` was last used, as the brokers' pods tell, where somebody took
-/// the StatefulSet away from around them. The next one would restart them again if it did not
-/// say the same.
+/// Returns the time of the last `kubectl rollout restart` from the pods, if they were orphaned. A
+/// recreated StatefulSet without that annotation would restart them again.
 fn restarted_by_kubectl(
     caches: &Caches,
     stored: &Stored<'_>,
@@ -136,8 +134,7 @@ fn restarted_by_kubectl(
         .max()
 }
 
-/// The namespace of the operator's pod. A program that only plans is no operator, and takes what
-/// the operator wrote last.
+/// Returns the operator's namespace. In plan-only mode, reads it from the live network policy.
 fn operator_namespace(observer: &Observer, cluster: ObjectKey<'_>) -> Option<Arc<str>> {
     if !observer.reader.plan_only {
         return observer.settings.namespace.clone();
@@ -146,18 +143,18 @@ fn operator_namespace(observer: &Observer, cluster: ObjectKey<'_>) -> Option<Arc
     render::operator_of(&policy).map(Arc::from)
 }
 
-/// What of the StatefulSet the next one takes over, as long as it is to be replaced or is gone. It
-/// is noted on the ConfigMap before the StatefulSet goes: the operator may end in between.
-fn remains(stored: &Stored<'_>, storage_bytes: u64) -> Option<Value> {
+/// Returns the fields that a replacement StatefulSet inherits. They are recorded on the ConfigMap
+/// before the old one is deleted, because the operator may restart in between.
+fn carry_over(stored: &Stored<'_>, storage_bytes: u64) -> Option<Value> {
     match (stored.own_set(), &stored.stateful_set) {
         (Some(live), Some(set)) if !set.deleting => {
             (set.claim_bytes != storage_bytes).then(|| json!(merge::carry_over(live).to_string()))
         }
-        _ => stored.remains.clone(),
+        _ => stored.carry_over.clone(),
     }
 }
 
-/// What a StatefulSet takes over from those before it.
+/// Adjusts the desired StatefulSet to the live pods, volume size and template.
 fn adjust(
     set: &mut Value,
     revision: &Revision,
@@ -165,7 +162,7 @@ fn adjust(
     reported: &Reported,
     storage_bytes: u64,
 ) {
-    // If it is made anew, it is made around all brokers that run.
+    // A recreated StatefulSet must adopt all running brokers.
     let running = reported
         .brokers
         .iter()
@@ -176,7 +173,7 @@ fn adjust(
         let claim = &mut set["spec"]["volumeClaimTemplates"][0]["spec"];
         claim["resources"]["requests"]["storage"] = json!(fsm::quantity(storage_bytes));
     }
-    // This operator was downgraded, and does not know how to make such a template.
+    // The operator was downgraded and cannot render this generation of the template.
     if let Some(live) = stored
         .own_set()
         .filter(|_| revision.is_of_a_newer_operator())
@@ -185,7 +182,6 @@ fn adjust(
     }
 }
 
-/// What a person can type to restart the brokers of a cluster.
 fn restart_command(namespace: &str, cluster: &str) -> String {
     let when = r#""$(date)""#;
     format!(

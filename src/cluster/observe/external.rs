@@ -1,5 +1,4 @@
-//! External access: the Services and the Ingress through which clients from outside reach the
-//! brokers.
+//! Observes the Services and the Ingress for external clients.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership;
 use crate::names;
 
-/// The Service of a broker for clients from outside, if it is ours.
+/// Returns the external addresses of a broker, if the cluster controls its Service.
 pub(super) fn external_access(
     caches: &Caches,
     cluster: ObjectKey<'_>,
@@ -32,13 +31,13 @@ pub(super) fn external_access(
     ours.then(|| external(&service, pod))
 }
 
-/// What is there, ours, and wanted no more. Only the watches are asked: what lost its label is
-/// left to the garbage collector, for looking for every Service that might be there would make
-/// an idle operator talk. A broker that leaves keeps its Service until it is gone: `stays`.
+/// Returns the owned objects that are no longer desired. Reads only caches, so that an idle
+/// operator sends no requests: an object that lost its label is left to the garbage collector. A
+/// departing broker keeps its Service while `stays` returns true.
 pub(super) fn surplus_external_objects(
     caches: &Caches,
     cluster: ObjectKey<'_>,
-    wanted: &BTreeMap<Object, Value>,
+    desired: &BTreeMap<Object, Value>,
     stays: impl Fn(u32) -> bool,
 ) -> BTreeMap<Object, Value> {
     let ordinal = |service: &Service| names::external_ordinal(cluster.name, &service.name_any());
@@ -49,38 +48,37 @@ pub(super) fn surplus_external_objects(
         .iter()
         .filter_map(|service| ordinal(service))
         .filter(|ordinal| !stays(*ordinal));
-    let mut unwanted = BTreeMap::new();
+    let mut surplus = BTreeMap::new();
     for object in ordinals
         .map(Object::ExternalService)
         .chain([Object::Ingress])
     {
-        let found = if wanted.contains_key(&object) {
+        let found = if desired.contains_key(&object) {
             None
         } else {
             cached_object(caches, cluster, object)
         };
         let own =
             found.filter(|found| ownership::ownership(found, cluster.uid) == Presence::Current);
-        unwanted.extend(own.map(|found| (object, found)));
+        surplus.extend(own.map(|found| (object, found)));
     }
-    unwanted
+    surplus
 }
 
-/// Where a broker is reached from outside, as its Service tells and, where the broker's node lets
-/// clients in, its pod.
+/// Returns a broker's external addresses: its load balancer's, or its host IP and node port.
 fn external(service: &Service, pod: Option<&Pod>) -> External {
     let spec = service.spec.as_ref();
     let port = spec.and_then(|spec| spec.ports.as_ref()?.first());
     let balanced = spec.and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer");
     let (hosts, port) = if balanced {
-        let given = service
+        let assigned = service
             .status
             .as_ref()
             .and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-        let hosts = given
+        let hosts = assigned
             .into_iter()
             .flatten()
-            .filter_map(|given| given.hostname.clone().or_else(|| given.ip.clone()));
+            .filter_map(|assigned| assigned.hostname.clone().or_else(|| assigned.ip.clone()));
         (hosts.collect(), port.map(|port| port.port))
     } else {
         let node = pod.and_then(|pod| pod.status.as_ref()?.host_ip.clone());
@@ -113,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    fn told(spec: &Value, status: &Value) -> External {
+    fn observe(spec: &Value, status: &Value) -> External {
         let service =
             serde_json::from_value(json!({ "metadata": {}, "spec": spec, "status": status }))
                 .unwrap();
@@ -124,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_what_was_given_and_not_what_was_asked_for() {
+    fn external_addresses_are_the_assigned_not_the_requested_ones() {
         let ports = json!([{ "port": 9292, "nodePort": 30123 }]);
         let balanced =
             json!({ "type": "LoadBalancer", "loadBalancerIP": "192.0.2.9", "ports": ports });
@@ -132,13 +130,13 @@ mod tests {
             addresses: Vec::new(),
             balanced: true,
         };
-        assert_eq!(told(&balanced, &json!({ "loadBalancer": {} })), none);
-        let given = json!({ "loadBalancer": { "ingress": [{ "ip": "2001:db8::1" }, { "hostname": "lb.example" }] } });
+        assert_eq!(observe(&balanced, &json!({ "loadBalancer": {} })), none);
+        let assigned = json!({ "loadBalancer": { "ingress": [{ "ip": "2001:db8::1" }, { "hostname": "lb.example" }] } });
         assert_eq!(
-            told(&balanced, &given).addresses,
+            observe(&balanced, &assigned).addresses,
             ["[2001:db8::1]:9292", "lb.example:9292"]
         );
-        let by_node = told(&json!({ "type": "NodePort", "ports": ports }), &json!({}));
+        let by_node = observe(&json!({ "type": "NodePort", "ports": ports }), &json!({}));
         assert_eq!(
             by_node,
             External {
@@ -146,7 +144,7 @@ mod tests {
                 balanced: false
             }
         );
-        let not_yet = told(
+        let not_yet = observe(
             &json!({ "type": "NodePort", "ports": [{ "port": 9292 }] }),
             &json!({}),
         );

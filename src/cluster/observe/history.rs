@@ -1,6 +1,5 @@
-//! The specs that the brokers of a cluster run and ran by, as its StatefulSet and its ConfigMap
-//! carry them: the one in force, the last one that every broker ran well on, and the rollout that
-//! was halted.
+//! The spec history in the annotations of a cluster's StatefulSet and ConfigMap: the accepted spec,
+//! the proven spec (the last on which every broker was healthy), and the halted rollout.
 
 use kube::ResourceExt;
 use rivven_fsm::cluster::{self as fsm, Capabilities};
@@ -16,35 +15,34 @@ use crate::k8s::compare;
 use crate::names;
 use crate::shared::accepted_spec::is_within_limits;
 
-/// A rollout that was halted, as it stands in the annotation.
+/// The annotation that records a halted rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Halt {
-    /// The hash of the pod template: nothing else of a spec can break a broker.
+    /// The hash of the pod template, the only part of a spec that can break a broker.
     pub template: String,
-    /// The revision that it had.
+    /// The StatefulSet revision of that template.
     pub revision: String,
-    /// The broker that did not come back.
+    /// The broker that did not recover.
     pub broker: u32,
-    /// Why, for a person.
+    /// The reason, for users.
     pub message: String,
 }
 
-/// A spec, and what its user said of its brokers then.
+/// A spec, with its capability overrides and its pod generation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Revision {
     /// The spec.
     #[serde(flatten)]
     pub spec: RivvenClusterSpec,
-    /// The annotation [`ANNOTATION`] of that time. What runs goes on as it was begun: with another
-    /// answer to whether brokers are one cluster, their restart would make unrelated stores of
-    /// them.
+    /// The value of [`ANNOTATION`] at that time. It is kept because restarting clustered brokers
+    /// with a different `clustering` capability would turn them into unrelated stores.
     #[serde(
         rename = "capabilities",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     overrides: Option<String>,
-    /// How its pods are made.
+    /// The generation of its pod template.
     #[serde(
         rename = "podGeneration",
         default,
@@ -54,7 +52,7 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// What the brokers can do, or what is wrong with the annotation.
+    /// Returns the brokers' capabilities, or the error in the annotation.
     pub(super) fn check(&self) -> Result<Capabilities, String> {
         capabilities_of(
             self.spec.release(),
@@ -63,27 +61,27 @@ impl Revision {
         )
     }
 
-    /// What the brokers can do, as far as the spec tells.
+    /// Returns the capabilities according to the spec. Ignores an invalid annotation.
     pub(super) fn capabilities(&self) -> Capabilities {
         self.check()
             .unwrap_or_else(|_| capabilities(self.spec.release()))
     }
 
-    /// What the brokers can do by the versions that they report, where the spec does not tell.
+    /// Returns the capabilities, using the brokers' reported versions if the spec is inconclusive.
     pub(super) fn as_reported(&self, brokers: &[fsm::Broker]) -> Capabilities {
-        let told = brokers.iter().filter_map(|broker| match &broker.answer {
+        let versions = brokers.iter().filter_map(|broker| match &broker.answer {
             fsm::Answer::Reported { version, .. } => Some(version.as_str()),
             _ => None,
         });
         as_reported(
             self.capabilities(),
             self.spec.release(),
-            told,
+            versions,
             self.overrides.as_deref(),
         )
     }
 
-    /// The input that the objects of this revision are rendered from.
+    /// Returns the render input for this revision.
     pub(super) fn input<'a>(&'a self, of: &render::Input<'a>) -> render::Input<'a> {
         render::Input {
             spec: &self.spec,
@@ -92,35 +90,34 @@ impl Revision {
         }
     }
 
-    /// The hash of the pod template.
+    /// Returns the hash of the pod template.
     pub(super) fn template(&self, input: &render::Input<'_>) -> String {
         compare::hash(&self.at(self.generation, input))
     }
 
-    /// Whether its user says the same: of one generation, their templates are one.
-    fn says_as(&self, other: &Self) -> bool {
+    /// Returns true if the revisions differ at most in their generation.
+    fn has_same_spec(&self, other: &Self) -> bool {
         (&self.spec, &self.overrides) == (&other.spec, &other.overrides)
     }
 
-    /// Whether brokers that run well on `other` do so on this one, as none restarts for it.
-    fn is_as_proven_as(&self, other: &Self, input: &render::Input<'_>) -> bool {
+    /// Returns true if no broker restarts for this revision, so that it is proven if `other` is.
+    fn has_same_pods(&self, other: &Self, input: &render::Input<'_>) -> bool {
         self.generation == other.generation
             && self.spec.replicas == other.spec.replicas
             && self.template(input) == other.template(input)
     }
 
-    /// The pod template that a generation makes of the spec.
+    /// Renders the pod template at the given generation.
     fn at(&self, generation: Generation, input: &render::Input<'_>) -> Value {
         render::template(generation, &self.input(input))
     }
 
-    /// Whether a newer operator made the pods, before a downgrade. They stay as they are.
+    /// Returns true if a newer operator rendered the pods before a downgrade. They stay unchanged.
     pub(super) fn is_of_a_newer_operator(&self) -> bool {
         self.generation > Generation::NEWEST
     }
 
-    /// What can happen to its brokers as their pods are not of the newest generation. Not every
-    /// cluster lacks what a generation brought: then its template is the same.
+    /// Returns the risks of lacking each later generation that changes this cluster's template.
     pub(super) fn risks(&self, input: &render::Input<'_>) -> Vec<&'static str> {
         let mut later = self.generation.later().peekable();
         if later.peek().is_none() {
@@ -131,22 +128,22 @@ impl Revision {
             let next = self.at(*generation, input);
             std::mem::replace(&mut now, next.clone()) != next
         };
-        later.filter(matters).filter_map(|(_, what)| what).collect()
+        later.filter(matters).filter_map(|(_, risk)| risk).collect()
     }
 }
 
-/// The specs that the brokers run and ran by.
+/// The current and previous specs of the brokers.
 #[derive(Default)]
 pub(crate) struct History {
     /// The revision that was in force when the StatefulSet was last written.
     pub(super) accepted: Option<Revision>,
-    /// The last revision that every broker ran well on.
+    /// The last revision on which every broker was healthy.
     pub(super) proven: Option<Revision>,
     halt: Option<Halt>,
     pub(super) upgrade_from: Option<UpgradeFrom>,
     /// The annotations of the live pod template, where there is one.
-    notes: Option<Value>,
-    /// None of the brokers is to run: they are stopped while their volumes grow.
+    pod_annotations: Option<Value>,
+    /// The StatefulSet is scaled to zero while its volumes are expanded.
     stopped: bool,
 }
 
@@ -165,54 +162,58 @@ impl History {
             proven: read(set, names::PROVEN_SPEC).filter(is_valid),
             halt: read(set, names::HALTED),
             upgrade_from: read(set, names::UPGRADE_FROM),
-            // The API server leaves out what is empty: there is a template, and nothing is noted on
-            // it.
-            notes: set
+            // The API server omits empty maps, so a template without annotations is `Some(Null)`.
+            pod_annotations: set
                 .pointer("/spec/template")
                 .map(|template| template["metadata"]["annotations"].clone()),
             stopped: set.pointer("/spec/replicas").and_then(Value::as_u64) == Some(0),
         }
     }
 
-    /// What the spec asks for now. A broker that runs alone goes on alone when it moves to a
-    /// version that clusters: its records could not move into a cluster.
+    /// Returns the requested revision. A standalone broker stays standalone on a version that
+    /// supports clustering, because its records cannot be migrated into a cluster.
     pub(super) fn requested(&self, cluster: &RivvenCluster) -> Revision {
-        let said = cluster.annotations().get(ANNOTATION);
+        let annotation = cluster.annotations().get(ANNOTATION);
         let requested = Revision {
             spec: cluster.spec.clone(),
-            overrides: said.cloned(),
+            overrides: annotation.cloned(),
             generation: Generation::NEWEST,
         };
-        let is_alone = |revision: &Revision| {
+        let is_standalone = |revision: &Revision| {
             revision.spec.replicas == 1 && !revision.capabilities().clustering
         };
-        let goes_on = requested.spec.replicas == 1 && self.accepted.as_ref().is_some_and(is_alone);
-        if !goes_on || is_alone(&requested) {
+        let stays =
+            requested.spec.replicas == 1 && self.accepted.as_ref().is_some_and(is_standalone);
+        if !stays || is_standalone(&requested) {
             return requested;
         }
-        // The entries of the user come later, and win.
-        let alone = ["clustering=false"]
+        // The user's entries come last and take precedence.
+        let standalone = ["clustering=false"]
             .into_iter()
-            .chain(said.map(String::as_str))
+            .chain(annotation.map(String::as_str))
             .collect::<Vec<_>>()
             .join(",");
         Revision {
-            overrides: Some(alone),
+            overrides: Some(standalone),
             ..requested
         }
     }
 
-    /// `revision`, with pods of the generation that they are to have. Those that run keep theirs
-    /// until something else changes their template, and get the newest with that: an upgrade of the
-    /// operator restarts nobody. Boxed, as it is held while others are waited for.
-    pub(super) fn settled(&self, revision: &Revision, input: &render::Input<'_>) -> Box<Revision> {
+    /// Returns `revision` with its desired pod generation. Running pods keep theirs until something
+    /// else changes the template, and then get the newest, so an operator upgrade restarts nothing.
+    /// The result is boxed because it is held across awaits.
+    pub(super) fn with_generation(
+        &self,
+        revision: &Revision,
+        input: &render::Input<'_>,
+    ) -> Box<Revision> {
         let with = |generation| {
             Box::new(Revision {
                 generation,
                 ..revision.clone()
             })
         };
-        // Nor does an upgrade try a halted rollout again.
+        // An operator upgrade must not retry a halted rollout.
         if let Some(halt) = &self.halt
             && let Some(halted) = Generation::all()
                 .map(with)
@@ -224,47 +225,48 @@ impl History {
         let Some(accepted) = self.accepted.as_ref().filter(|_| !self.stopped) else {
             return with(Generation::NEWEST);
         };
-        let mut was = accepted.at(accepted.generation, input);
-        let is = if revision.says_as(accepted) {
-            was.clone()
+        let mut before = accepted.at(accepted.generation, input);
+        let after = if revision.has_same_spec(accepted) {
+            before.clone()
         } else {
             revision.at(accepted.generation, input)
         };
-        if let (Some(notes), Some(annotations)) =
-            (&self.notes, was["metadata"]["annotations"].as_object_mut())
-        {
-            let noted = render::NOTES
+        if let (Some(pod_annotations), Some(annotations)) = (
+            &self.pod_annotations,
+            before["metadata"]["annotations"].as_object_mut(),
+        ) {
+            let recorded = render::NOTES
                 .iter()
-                .filter_map(|key| Some(((*key).to_owned(), notes.get(key)?.clone())));
+                .filter_map(|key| Some(((*key).to_owned(), pod_annotations.get(key)?.clone())));
             annotations.retain(|key, _| !render::NOTES.contains(&key.as_str()));
-            annotations.extend(noted);
+            annotations.extend(recorded);
         }
-        match is == was {
-            // There is no template that a newer operator made, so there is nothing to keep of it.
-            true if self.notes.is_none() => with(accepted.generation.min(Generation::NEWEST)),
+        match after == before {
+            // Without a live template, a newer operator's generation cannot be kept.
+            true if self.pod_annotations.is_none() => {
+                with(accepted.generation.min(Generation::NEWEST))
+            }
             true => with(accepted.generation),
             false => with(Generation::NEWEST),
         }
     }
 
-    /// The halt, as long as it stands: the spec still asks for that template, there is a spec to go
-    /// back to, and the broker is still not well on it. A broker that came to life late lifts it,
-    /// and the rollout goes on.
-    pub(super) fn standing_halt(&self, template: &str, brokers: &[fsm::Broker]) -> Option<&Halt> {
+    /// Returns the halt while the spec still requests its template, a proven spec exists, and the
+    /// broker is not available on that template. If the broker recovers late, the rollout resumes.
+    pub(super) fn active_halt(&self, template: &str, brokers: &[fsm::Broker]) -> Option<&Halt> {
         let halt = self
             .halt
             .as_ref()
             .filter(|halt| halt.template == template && self.proven.is_some())?;
-        let came_back = |broker: &fsm::Broker| {
+        let recovered = |broker: &fsm::Broker| {
             broker.ordinal == halt.broker && broker.is_available_on(&halt.revision)
         };
-        (!brokers.iter().any(came_back)).then_some(halt)
+        (!brokers.iter().any(recovered)).then_some(halt)
     }
 
-    /// What the StatefulSet is to carry as the last proven spec once `in_force` is in force. What
-    /// every broker runs well on now is noted when it is about to change, and after each rollout:
-    /// later a broker may be ill for another reason.
-    pub(super) fn proven_then<'a>(
+    /// Returns the proven spec to record along with `in_force`. A healthy spec is recorded just
+    /// before it changes and after each rollout, because a broker may later fail for other reasons.
+    pub(super) fn next_proven<'a>(
         &'a self,
         in_force: &'a Revision,
         input: &render::Input<'_>,
@@ -285,9 +287,9 @@ impl History {
         if !is_proven {
             return self.proven.as_ref();
         }
-        // At once, or the same change would be written twice.
-        let restarts_nobody = accepted == in_force || in_force.is_as_proven_as(accepted, input);
-        if restarts_nobody {
+        // Record it now, or the same change would cause two writes.
+        let no_restart = accepted == in_force || in_force.has_same_pods(accepted, input);
+        if no_restart {
             self.proven.as_ref().map(|_| in_force)
         } else {
             Some(accepted)
@@ -295,9 +297,9 @@ impl History {
     }
 }
 
-/// Puts on a desired object what it is to carry. Not only the StatefulSet: it is taken away and
-/// made anew when its volumes have grown, and what was in force must still be known then.
-pub(super) fn carry(
+/// Writes the history to a desired object. The ConfigMap needs it too, because the StatefulSet is
+/// deleted and recreated after a volume expansion.
+pub(super) fn annotate(
     object: &mut Value,
     in_force: &Revision,
     proven: Option<&Revision>,
@@ -325,17 +327,17 @@ mod tests {
         RivvenCluster::new("x", spec)
     }
 
-    /// What is known after `revision` was in force.
+    /// Returns the history after `revision` was in force.
     fn after(revision: &Revision) -> History {
         let mut set = json!({ "metadata": { "annotations": {} } });
-        carry(&mut set, revision, None, None);
+        annotate(&mut set, revision, None, None);
         History::of(&set)
     }
 
     #[test]
-    fn a_broker_that_runs_alone_goes_on_alone_whatever_its_version() {
-        let alone = History::default().requested(&cluster(1, "0.0.22"));
-        let upgraded = after(&alone).requested(&cluster(1, "0.1.0"));
+    fn standalone_broker_stays_standalone_after_upgrade() {
+        let standalone = History::default().requested(&cluster(1, "0.0.22"));
+        let upgraded = after(&standalone).requested(&cluster(1, "0.1.0"));
         assert!(!upgraded.capabilities().clustering && upgraded.capabilities().tls);
         assert_eq!(
             after(&upgraded).requested(&cluster(1, "0.1.0")),

@@ -1,4 +1,4 @@
-//! Before admission: whether the new image of a single broker runs.
+//! Checks before admission that the new image of a single broker runs.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ use crate::observer::Observer;
 
 #[derive(Default)]
 pub(super) struct Checked {
-    /// Why the requested spec is not in force yet.
+    /// The reason why the requested spec is not in force yet.
     pub(super) refusal: Option<Cause>,
     desired: Option<Value>,
     live: Option<Value>,
@@ -62,12 +62,12 @@ pub(super) async fn observe(
     }
 }
 
-/// The requested image, if it needs a check. Also while the broker is down: a pod that is deleted
-/// after a failed check must come back with the image that works.
+/// Returns the requested image if it needs a check, even while the broker is down: a pod that is
+/// deleted after a failed check must be recreated with the working image.
 fn unchecked_image(stored: &Stored<'_>) -> Option<String> {
     let image = |revision: &Revision| reference(&revision.spec.image, &revision.spec.version);
     let (history, requested) = (&stored.history, image(&stored.requested));
-    // Among several brokers, a failed rollout stops at the first.
+    // With several brokers, a failed rollout halts at the first one.
     let accepted = history
         .accepted
         .as_ref()
@@ -113,8 +113,8 @@ async fn progress(observer: &Observer, namespace: &str, job: &Value) -> ImageChe
 }
 
 impl Checked {
-    /// Adds the Job if it is to be created or deleted. In no other state does it hold up the cluster.
-    /// A spec that another guard refuses gets none: its image may not be allowed.
+    /// Adds the Job if it must be created or deleted. In no other state does it block the cluster.
+    /// A spec that another guard refuses gets no Job, because its image may not be allowed.
     pub(super) fn add(
         self,
         refusals: &[Cause],

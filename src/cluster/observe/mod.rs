@@ -1,18 +1,18 @@
-//! One look at a cluster, in stages. Each sees what the stages before it found, and nothing else.
+//! Observes a cluster in stages. Later stages read the results of earlier ones, and some amend
+//! them: the brokers, the desired objects and the comparison.
 //!
-//! | Stage | Gives | Waits |
+//! | Stage | Result | Waits for |
 //! |---|---|---|
-//! | [`stored`] | what Kubernetes stores of the cluster | for the API server, where a cache does not have it |
-//! | [`references`] | what its specs refer to: the content of Secrets and of each `ConfigMap` | for the API server |
-//! | [`brokers`] | what the brokers say | for them |
-//! | [`image_check`] | whether a new image runs | for the API server, if its pod takes long |
-//! | [`admission`] | the spec in force | |
-//! | [`desired`] | the objects that it asks for | |
-//! | [`objects`], [`volumes`], [`restore`] | how live objects and volumes stand to that | for the API server and the kubelets |
-//! | [`super::explained`] | why pods and volumes are missing | for the API server, if any are |
+//! | `stored` | the StatefulSet and the spec history | the API server, on a cache miss |
+//! | `references` | each referenced Secret and ConfigMap | the API server |
+//! | `brokers` | health, membership and partitions | the brokers |
+//! | `image_check` | whether a new image runs | the API server, if its pod is slow |
+//! | `admission` | the spec in force | |
+//! | `desired` | the desired objects | |
+//! | `monitor`, `objects`, `restore`, `volumes` | the live state | the API server, the kubelets |
+//! | `k8s::explain` | why pods and volumes are missing | the API server, if any are |
 //!
-//! What could not be read is passed on as that (`Presence::Unknown`, `Answer::Missing`), and counts
-//! as unsafe.
+//! A failed read is passed on (`Presence::Unknown`, `Answer::Missing`) and treated as unsafe.
 
 pub(crate) mod acls;
 mod admission;
@@ -62,30 +62,29 @@ use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
 
-/// What was seen of a cluster, and what the steps that may follow need.
+/// The observed state of a cluster, and the data that its steps need.
 pub struct ClusterView {
-    /// What decisions are made from.
+    /// The input of the decision.
     pub observation: fsm::Observation,
-    /// The objects that the spec in force asks for.
+    /// The objects rendered from the spec in force.
     pub desired: BTreeMap<Object, Value>,
     /// The live objects that they were compared with, with their `resourceVersion`.
     pub live: BTreeMap<Object, Value>,
-    /// The brokers by ordinal, those that should exist and those that do, as members of one
-    /// cluster, and where they are reached.
+    /// The member and the address of each desired or existing broker, by ordinal.
     pub members: Vec<(Member, BrokerAddress)>,
-    /// The claim of a volume that a backup is to be written to.
+    /// The desired volume claim to restore a backup to.
     pub volume: Option<Value>,
-    /// The token of their admin API.
+    /// The token of the brokers' admin API.
     pub token: Option<Token>,
-    /// The operator's login at the brokers, as it is to be kept with the token.
+    /// The operator's broker login, to be stored with the token.
     pub login: Option<Login>,
-    /// Clients of other namespaces that the spec does not name are kept out.
+    /// Clients in other namespaces are denied unless the spec lists them.
     pub closed: bool,
-    /// The hash of the pod template that the requested spec makes.
+    /// The hash of the requested spec's pod template.
     pub template: String,
 }
 
-/// Looks at a cluster.
+/// Observes a cluster.
 pub async fn observe_cluster(
     observer: &Observer,
     cluster: &RivvenCluster,
@@ -149,7 +148,7 @@ pub async fn observe_cluster(
     ))
 }
 
-/// What templates and objects are made of, but for the spec and its certificate.
+/// Returns the base render input. Later stages set the spec in force and its certificate.
 fn render_input<'a>(
     settings: &'a Settings,
     stored: &'a Stored<'_>,
@@ -173,11 +172,11 @@ fn render_input<'a>(
     }
 }
 
-/// Whether a pod is still there whose restart a person asked for regardless of windows.
+/// Returns true if a pod awaits a restart that a user requested regardless of maintenance windows.
 fn has_urgent_restart(caches: &Caches, stored: &Stored<'_>, reported: &Reported) -> bool {
     let annotations = stored.cluster.annotations();
-    let asked = annotations.get(names::RESTARTED_AT);
-    let is_urgent = asked.is_some() && annotations.get(names::RESTART_NOW) == asked;
+    let requested = annotations.get(names::RESTARTED_AT);
+    let is_urgent = requested.is_some() && annotations.get(names::RESTART_NOW) == requested;
     let mut pods = reported
         .brokers
         .iter()
@@ -189,11 +188,10 @@ fn has_urgent_restart(caches: &Caches, stored: &Stored<'_>, reported: &Reported)
                 .is_some_and(|value| value == "true")
         };
         (is_set(names::RESTART) && is_set(names::RESTART_NOW))
-            || (is_urgent && pod.annotations().get(names::RESTARTED_AT) != asked)
+            || (is_urgent && pod.annotations().get(names::RESTARTED_AT) != requested)
     })
 }
 
-/// What all stages found.
 fn build_view(
     caches: &Caches,
     settings: &Settings,
@@ -247,7 +245,7 @@ fn build_view(
         },
         formed: stored.is_formed(),
         stateful_set: stored.stateful_set.map(|set| fsm::StatefulSet {
-            proven: chosen.has_way_back,
+            proven: chosen.can_roll_back,
             outdated: desired.outdated,
             ..set
         }),

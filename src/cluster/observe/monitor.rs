@@ -1,5 +1,4 @@
-//! The `ServiceMonitor` of a cluster. Its kind is not Kubernetes' own, so it is neither watched nor
-//! taken to be there.
+//! Observes the `ServiceMonitor` of a cluster. Its CRD may be missing, so it is not watched.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +15,7 @@ use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
-/// How it stands to what is wanted, and the object, where it was read. One that was seen as
-/// wanted counts for some minutes.
+/// Returns its presence, and the live object if it was read. A match is cached for some minutes.
 pub(super) async fn compare_monitor(
     observer: &Observer,
     cluster: ObjectKey<'_>,
@@ -27,7 +25,7 @@ pub(super) async fn compare_monitor(
         return None;
     }
     let key = cluster.cache_key(Object::ServiceMonitor.kind());
-    let Some(wanted) = desired.get(&Object::ServiceMonitor) else {
+    let Some(monitor) = desired.get(&Object::ServiceMonitor) else {
         observer.reader.cache.remove(&key);
         let found = surplus_monitor(
             &observer.caches,
@@ -39,7 +37,7 @@ pub(super) async fn compare_monitor(
         let uid = uid_of(&found);
         return Some((Presence::Surplus { uid }, Some(found)));
     };
-    let hash = compare::hash(wanted);
+    let hash = compare::hash(monitor);
     if observer.reader.cache.get::<String>(&key).as_ref() == Some(&hash) {
         return Some((Presence::Current, None));
     }
@@ -61,23 +59,23 @@ pub(super) async fn compare_monitor(
             ));
         }
     };
-    let presence = compare_object(&observer.memory, wanted, found.as_ref(), cluster.uid);
+    let presence = compare_object(&observer.memory, monitor, found.as_ref(), cluster.uid);
     if presence == Presence::Current {
         observer.reader.cache.insert(key, hash, 0);
     }
     Some((presence, found))
 }
 
-/// One that was made and is not wanted any more. It is looked for only where the live ConfigMap
-/// notes it, and stays noted on the wanted one, `map`, until it is known to be gone.
+/// Returns a monitor that is no longer desired. It is read only if the live ConfigMap records it,
+/// and it stays recorded on the desired ConfigMap, `map`, until it is known to be gone.
 async fn surplus_monitor(
     caches: &Caches,
     reader: &Reader,
     cluster: ObjectKey<'_>,
     map: Option<&mut Value>,
 ) -> Option<Value> {
-    let noted = cached_object(caches, cluster, Object::ConfigMap)?;
-    noted["metadata"]["annotations"][names::UNWATCHED].as_str()?;
+    let live_map = cached_object(caches, cluster, Object::ConfigMap)?;
+    live_map["metadata"]["annotations"][names::UNWATCHED].as_str()?;
     let found = match live_object(caches, reader, cluster, Object::ServiceMonitor).await {
         Ok(Some(found)) if ownership(&found, cluster.uid) == Presence::Current => Some(found),
         Ok(_) | Err(ObserveError::NoSuchKind { .. }) => return None,

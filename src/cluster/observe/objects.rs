@@ -1,4 +1,4 @@
-//! Sixth stage: the live objects, compared with the desired ones.
+//! Compares the live objects with the desired ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,19 +28,19 @@ use crate::shared::auth_secret::{AuthKeys, AuthSecret, read_auth_secret};
 use crate::shared::certificate::SecretError;
 use crate::shared::credentials::Users;
 
-/// How the live objects stand to the desired ones.
+/// The result of the comparison.
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) live: BTreeMap<Object, Value>,
     pub(super) objects: Vec<(Object, Presence)>,
-    /// The token of the admin API, if the operator's own Secret has one.
+    /// The token of the admin API, if the auth Secret has one.
     pub(super) token: Option<Token>,
-    /// The login that is to stand beside it.
+    /// The login to store with the token.
     pub(super) login: Option<Login>,
 }
 
 impl Compared {
-    /// An object that was compared by itself.
+    /// Adds an object that was compared separately.
     pub(super) fn add(&mut self, object: Object, compared: Option<(Presence, Option<Value>)>) {
         let Some((presence, live)) = compared else {
             return;
@@ -91,7 +91,7 @@ pub(super) async fn compare_objects(
         &mut compared,
     );
     compare_others(observer, stored, desired, &mut compared).await;
-    find_unwanted(
+    find_surplus(
         &observer.caches,
         &observer.settings,
         stored,
@@ -103,8 +103,7 @@ pub(super) async fn compare_objects(
     compared
 }
 
-/// The Secret has the token from the day that it was made; only the login and the metadata can
-/// be behind.
+/// The token never changes after the Secret is created. Only the login and metadata can be stale.
 fn compare_secret(
     reader: &Reader,
     memory: &Memory,
@@ -113,17 +112,17 @@ fn compare_secret(
     desired: &Desired,
     compared: &mut Compared,
 ) {
-    let wanted = desired
+    let rendered = desired
         .objects
         .get(&Object::AuthSecret)
         .unwrap_or(&Value::Null);
     let is_drifted = |keys: &AuthKeys| {
-        compare_object(memory, wanted, Some(&keys.live), stored.key.uid) == Presence::Drifted
+        compare_object(memory, rendered, Some(&keys.live), stored.key.uid) == Presence::Drifted
     };
-    let is_there = secret.presence == Presence::Current;
+    let exists = secret.presence == Presence::Current;
     let presence = match secret.keys {
-        Some(keys) if is_there && (keys.login != compared.login || is_drifted(&keys)) => {
-            // It is about to be written, and what is remembered of it will be outdated.
+        Some(keys) if exists && (keys.login != compared.login || is_drifted(&keys)) => {
+            // The Secret is about to be written, which makes the cached copy stale.
             reader
                 .cache
                 .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
@@ -149,16 +148,16 @@ async fn compare_others(
         .objects
         .iter()
         .filter(|(object, _)| !is_compared_apart(object));
-    let found = others.map(|(object, wanted)| async move {
+    let found = others.map(|(object, rendered)| async move {
         let live = match object {
             Object::StatefulSet => Ok(stored.live_set.clone()),
             _ => live_object(&observer.caches, &observer.reader, stored.key, *object).await,
         };
-        (*object, wanted, live)
+        (*object, rendered, live)
     });
-    for (object, wanted, live) in join_all(found).await {
+    for (object, rendered, live) in join_all(found).await {
         let presence = match &live {
-            Ok(live) => compare_object(&observer.memory, wanted, live.as_ref(), stored.key.uid),
+            Ok(live) => compare_object(&observer.memory, rendered, live.as_ref(), stored.key.uid),
             Err(error) => Presence::Unknown { why: error.cause() },
         };
         compared.objects.push((object, presence));
@@ -168,7 +167,7 @@ async fn compare_others(
     }
 }
 
-fn find_unwanted(
+fn find_surplus(
     caches: &Caches,
     settings: &Settings,
     stored: &Stored<'_>,
@@ -183,7 +182,7 @@ fn find_unwanted(
             .iter()
             .any(|broker| broker.ordinal == ordinal && broker.pod.is_some())
     };
-    // A broker that leaves is reached from outside until it is gone.
+    // A departing broker stays reachable for external clients until its pod is gone.
     let stays = |ordinal| {
         chosen.spec(stored).external_access.is_some()
             && settings.allowed.has(Object::ExternalService(ordinal))
@@ -196,10 +195,8 @@ fn find_unwanted(
     }
 }
 
-/// The login that the operator's own Secret is to hold, as it must outlive a change of the
-/// `users`. While a pod runs that was started with other users, the login stays that was `kept`
-/// before: without it, a new operator could not see what the restart of such a broker takes
-/// away.
+/// Returns the login to store in the auth Secret. The `kept` login stays while any pod runs with
+/// previous `users`, or a restarted operator could not check if that broker is safe to restart.
 pub(super) fn login_to_keep(
     caches: &Caches,
     cluster: ObjectKey<'_>,

@@ -1,5 +1,4 @@
-//! Second stage: what the specs of a cluster refer to. Brokers read it when they start, so they
-//! restart when it changes.
+//! Reads the objects that specs refer to. Brokers load them at startup, so a change restarts them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,18 +21,17 @@ use crate::shared::credentials::{Users, read_users};
 
 type ReadCertificate = Result<Arc<Certificate>, SecretError>;
 
-/// What specs refer to, as it was read. What could not be read is here as well, with the reason.
+/// The referenced objects, or the errors from reading them.
 #[derive(Default)]
 pub(super) struct References<'a> {
-    /// By the settings that name them. `None`: brokers serve none.
+    /// Keyed by TLS settings. `None`: the brokers serve no certificate.
     certificates: Vec<(&'a TlsSpec, Option<ReadCertificate>)>,
-    /// By the Secret.
+    /// Keyed by Secret name.
     users: BTreeMap<&'a str, Result<Arc<Users>, SecretError>>,
-    /// The hash of the rules of who may do what, by the ConfigMap. `None`: there is no such
-    /// ConfigMap.
+    /// The hash of the RBAC rules, by ConfigMap name. `None`: the ConfigMap does not exist.
     rules: BTreeMap<&'a str, Result<Option<String>, ObserveError>>,
-    /// What could not be read is taken to exist.
-    trusts: bool,
+    /// Unreadable objects are assumed to exist.
+    assume_present: bool,
 }
 
 pub(super) async fn read_references<'a>(
@@ -42,7 +40,7 @@ pub(super) async fn read_references<'a>(
     specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
 ) -> References<'a> {
     let mut read = References {
-        trusts: reader.plan_only,
+        assume_present: reader.plan_only,
         ..References::default()
     };
     for spec in specs {
@@ -64,8 +62,7 @@ pub(super) async fn read_references<'a>(
     read
 }
 
-/// The hash of a ConfigMap's content. The ConfigMap is its user's and not watched, so what was
-/// read counts for some minutes.
+/// Hashes a user's ConfigMap. It is not watched, so the hash is cached for some minutes.
 async fn rules_hash(
     reader: &Reader,
     namespace: &str,
@@ -102,7 +99,7 @@ impl References<'_> {
         self.users.get(spec.users()?)
     }
 
-    /// What must exist for a spec, whose certificate was judged before.
+    /// Returns the objects that must exist for a spec, given the verdict on its certificate.
     pub(super) fn prerequisites(
         &self,
         spec: &RivvenClusterSpec,
@@ -126,33 +123,32 @@ impl References<'_> {
             .chain(users)
             .chain(rules)
             .collect();
-        for prerequisite in all.iter_mut().filter(|_| self.trusts) {
+        for prerequisite in all.iter_mut().filter(|_| self.assume_present) {
             prerequisite.present.get_or_insert(true);
         }
         all
     }
 
-    /// The hashes of users and rules, as templates carry them. Of what is missing or could not be
-    /// read it is the hash that the live template has: no broker restarts because a Secret or a
-    /// ConfigMap is away for a moment.
+    /// Returns the hashes of users and rules for the pod template. A missing or unreadable object
+    /// keeps its hash from the live template, so that a brief absence restarts no broker.
     pub(super) fn hashes(&self, set: Option<&Value>) -> BTreeMap<String, String> {
         let rules = self.rules.iter().filter_map(|(name, rules)| {
             let hash = rules.as_ref().ok().cloned().flatten();
-            let hash = hash.or_else(|| carried(set?, "/configMap/name", name, names::RULES))?;
+            let hash = hash.or_else(|| live_hash(set?, "/configMap/name", name, names::RULES))?;
             Some(((*name).to_owned(), hash))
         });
         let users = self.users.iter().filter_map(|(name, users)| {
             let hash = users.as_ref().ok().map(|users| users.hash.clone());
-            let hash = hash.or_else(|| carried(set?, "/secret/secretName", name, names::USERS))?;
+            let hash =
+                hash.or_else(|| live_hash(set?, "/secret/secretName", name, names::USERS))?;
             Some((names::users_file(name), hash))
         });
         rules.chain(users).collect()
     }
 }
 
-/// The hash that the template of a StatefulSet carries, if it is of what a volume has from this
-/// object.
-fn carried(set: &Value, source: &str, name: &str, annotation: &str) -> Option<String> {
+/// Returns a hash annotation of the live pod template, if the template mounts the object `name`.
+fn live_hash(set: &Value, source: &str, name: &str, annotation: &str) -> Option<String> {
     let template = set.pointer("/spec/template")?;
     let volumes = template.pointer("/spec/volumes")?.as_array()?;
     volumes
@@ -181,12 +177,12 @@ mod tests {
     use crate::observer::Observer;
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_is_seen_in_time_and_what_is_away_changes_nothing() {
-        // What the API server answers: the content, or that there is none.
+    async fn rbac_hash_follows_changes_and_survives_missing_config_map() {
+        // The ConfigMap content that the API server returns. `None`: 404.
         let content = Arc::new(Mutex::new(Some("a")));
-        let answers = content.clone();
+        let served = content.clone();
         let service = tower::service_fn(move |_: http::Request<Body>| {
-            let (code, body) = match *answers.lock().unwrap() {
+            let (code, body) = match *served.lock().unwrap() {
                 Some(rule) => (
                     200,
                     json!({ "metadata": { "name": "rules" }, "data": { "rules.yaml": rule } }),

@@ -1,4 +1,4 @@
-//! Sixth stage, for a new cluster that begins with a backup: how far its volume is.
+//! Observes the restore of a backup to the volume of a new cluster.
 
 use std::collections::BTreeSet;
 
@@ -22,22 +22,22 @@ use crate::k8s::pod;
 use crate::names;
 use crate::observer::{Observer, Settings};
 
-/// What a pod says that has written a volume, as `rivven-backup restore --result` writes it.
+/// The termination message that `rivven-backup restore --result` writes.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Said {
+struct JobResult {
     point: String,
     records: u64,
 }
 
-/// How far the volume is, and the claim that is to be made.
+/// The progress of the restore, and the volume claim to create.
 #[derive(Default)]
 pub(super) struct Restoring {
     pub(super) restore: Option<fsm::Restore>,
     pub(super) volume: Option<Value>,
 }
 
-/// Looks as long as no broker could have started. The Job is added to what is desired.
+/// Observes the restore while no StatefulSet exists, and adds its Job to the desired objects.
 pub(super) async fn observe_restore_job(
     observer: &Observer,
     stored: &Stored<'_>,
@@ -51,7 +51,7 @@ pub(super) async fn observe_restore_job(
         return Ok(Restoring::default());
     }
     let Some(set) = desired.objects.get(&Object::StatefulSet) else {
-        // A Job holds the volume that it writes, also from its cluster's deletion.
+        // The Job keeps its volume in use, which would also block the cluster's deletion.
         if let Some(job) = cached_object(&observer.caches, key, Object::RestoreJob) {
             let presence = compare_job(None, Some(&job), key.uid);
             compared.add(Object::RestoreJob, presence.map(|is| (is, Some(job))));
@@ -69,16 +69,16 @@ pub(super) async fn observe_restore_job(
         }
     };
     let from = chosen.spec(stored).restore_from.as_ref();
-    let purpose = from.map(|from| render::restore::fingerprint(from, set));
-    let made_for = claim
+    let hash = from.map(|from| render::restore::fingerprint(from, set));
+    let recorded = claim
         .as_ref()
         .and_then(|claim| claim.annotations().get(names::RESTORING));
-    let restore = match (&purpose, &claim, made_for) {
-        // Whatever is on a volume that exists is newer than any backup, or is the backup.
+    let restore = match (&hash, &claim, recorded) {
+        // An existing volume holds either the backup or newer data.
         (None, _, None) | (Some(_), Some(_), None) => return Ok(Restoring::default()),
         (None, _, Some(_)) => fsm::Restore::Abandoned,
         (Some(_), None, _) => fsm::Restore::Wanted,
-        (Some(purpose), Some(_), Some(made_for)) if purpose != made_for => fsm::Restore::Outdated,
+        (Some(hash), Some(_), Some(recorded)) if hash != recorded => fsm::Restore::Outdated,
         _ => fsm::Restore::Writing {
             done: None,
             failed: None,
@@ -89,11 +89,11 @@ pub(super) async fn observe_restore_job(
         spec: chosen.spec(stored),
         ..*input
     };
-    let is_written = matches!(restore, fsm::Restore::Writing { .. });
+    let is_writing = matches!(restore, fsm::Restore::Writing { .. });
     let job = from
-        .zip(claim.as_ref().filter(|_| is_written))
+        .zip(claim.as_ref().filter(|_| is_writing))
         .map(|(from, claim)| restore_job(&observer.settings, &input, from, set, claim));
-    let volume = purpose.map(|purpose| render::restore::volume(&input, set, &purpose));
+    let volume = hash.map(|hash| render::restore::volume(&input, set, &hash));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let restore = match (&presence, &live) {
@@ -126,7 +126,6 @@ fn restore_job(
     render::restore::job(input, from, set, &uid, image.unwrap_or_default())
 }
 
-/// What became of the attempts of a Job.
 fn restore_progress(caches: &Caches, namespace: &str, job: &Value) -> fsm::Restore {
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
     let (mut done, mut failed, mut running) = (None, None, None);
@@ -148,7 +147,7 @@ fn restore_progress(caches: &Caches, namespace: &str, job: &Value) -> fsm::Resto
 }
 
 fn restored(end: Option<&ContainerStateTerminated>) -> fsm::Restored {
-    let said = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
-    let Said { point, records } = said.unwrap_or_default();
+    let result = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
+    let JobResult { point, records } = result.unwrap_or_default();
     fsm::Restored { point, records }
 }

@@ -1,4 +1,4 @@
-//! First stage: what Kubernetes stores of a cluster.
+//! Reads the state of a cluster that is stored in Kubernetes.
 
 use std::sync::Arc;
 
@@ -24,27 +24,24 @@ use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
 use crate::shared::canary;
 
-/// What Kubernetes stores of a cluster.
 pub(super) struct Stored<'a> {
     pub(super) cluster: &'a RivvenCluster,
     pub(super) key: ObjectKey<'a>,
-    /// The object of the StatefulSet's name, whoever controls it.
+    /// The live StatefulSet, regardless of its owner.
     pub(super) live_set: Option<Value>,
-    /// The same, if the cluster controls it.
+    /// The StatefulSet, if the cluster controls it.
     pub(super) stateful_set: Option<fsm::StatefulSet>,
-    /// The specs that brokers run and ran by.
     pub(super) history: History,
-    /// What the spec asks for now.
     pub(super) requested: Revision,
     /// The certificate that the running brokers were rendered with.
-    pub(super) carried: Option<render::Material>,
-    /// What is noted of a StatefulSet that is being replaced.
-    pub(super) remains: Option<Value>,
-    /// Clients are only in the namespaces that the spec names, also where it names none.
+    pub(super) live_material: Option<render::Material>,
+    /// The fields that were saved from a StatefulSet that is being replaced.
+    pub(super) carry_over: Option<Value>,
+    /// Clients in other namespaces are denied unless the spec lists them, even if it lists none.
     pub(super) closed: bool,
-    /// What neither the brokers of a new cluster nor this operator can do.
+    /// The reasons why the brokers or this operator cannot restore a new cluster.
     pub(super) unsupported: Vec<String>,
-    /// The replicas that are noted to be on the move.
+    /// The recorded replica moves.
     pub(super) moves: Vec<fsm::Move>,
     /// No pod has used the volume of broker 0 before its current one.
     pub(super) is_first_pod: bool,
@@ -69,7 +66,7 @@ pub(super) async fn read_stored<'a>(
         || history_from_config_map(&observer.caches, key, map.as_ref()),
         History::of,
     );
-    let noted = cluster.annotations().get(names::MOVES);
+    let recorded = cluster.annotations().get(names::MOVES);
     Ok(Stored {
         cluster,
         key,
@@ -83,11 +80,11 @@ pub(super) async fn read_stored<'a>(
             Vec::new()
         },
         history,
-        carried: certificate::carried(own, map.as_ref()),
+        live_material: certificate::in_use(own, map.as_ref()),
         closed: is_new || cluster.annotations().contains_key(names::CLIENTS),
-        remains: own_map
+        carry_over: own_map
             .and_then(|map| map["metadata"]["annotations"].get(names::REPLACED).cloned()),
-        moves: noted.map(|note| moves::parse(note)).unwrap_or_default(),
+        moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
 }
@@ -106,7 +103,7 @@ fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {
     Some(later.num_seconds() <= 2 && !has_run)
 }
 
-/// What stands in the way of a cluster that is to begin with a backup.
+/// Returns the reasons why `restoreFrom` cannot be honoured.
 fn restore_unsupported(
     reader: &Reader,
     settings: &Settings,
@@ -132,11 +129,9 @@ async fn read_stateful_set(
     let name = names::stateful_set(key.name);
     match caches.stateful_sets.get(key.namespace, &name) {
         Some(cached) => Ok(Some(cached)),
-        // The finalizer is set before anything is created, so without it there is nothing to
-        // ask the API server for.
+        // The finalizer is added before anything is created, so there is nothing to read yet.
         None if !has_finalizer(cluster) => Ok(None),
-        // The watch shows only objects with the operator's labels, and a foreign one need not
-        // have them.
+        // The cache has only objects with the operator's labels, which a foreign one may lack.
         None => Ok(reader
             .get::<StatefulSet>(key.namespace, &name)
             .await?
@@ -144,8 +139,8 @@ async fn read_stateful_set(
     }
 }
 
-/// The history while the StatefulSet is being replaced: the ConfigMap carries it too. Where no
-/// volume is proven to be the cluster's, no broker ever ran, and no spec is in force.
+/// Returns the ConfigMap's copy of the history, for when the StatefulSet is being replaced. If no
+/// volume is known to belong to the cluster, no broker ever ran and the history is empty.
 fn history_from_config_map(caches: &Caches, key: ObjectKey<'_>, map: Option<&Value>) -> History {
     let claims = caches
         .claims
@@ -164,12 +159,12 @@ impl Stored<'_> {
             .filter(|_| self.stateful_set.is_some())
     }
 
-    /// The spec that the brokers run by, or the requested one while none was accepted.
+    /// Returns the accepted spec, or the requested one if none was accepted yet.
     pub(super) fn running(&self) -> &Revision {
         self.history.accepted.as_ref().unwrap_or(&self.requested)
     }
 
-    /// Every spec that may be in force after this look.
+    /// Returns every spec that may be in force after this reconcile.
     pub(super) fn specs(&self) -> impl Iterator<Item = &RivvenClusterSpec> {
         let History {
             accepted, proven, ..
@@ -192,7 +187,7 @@ impl Stored<'_> {
         })
     }
 
-    /// Whether it is noted that the brokers were made one cluster.
+    /// Returns true if the cluster is marked as formed.
     pub(super) fn is_formed(&self) -> bool {
         self.cluster
             .annotations()
@@ -200,18 +195,16 @@ impl Stored<'_> {
             .is_some_and(|uid| uid == self.key.uid)
     }
 
-    /// How old answers of the brokers may be, as far as the number of brokers and the places of
-    /// replicas are concerned.
+    /// Returns the maximum age of broker responses that scaling and replica moves allow.
     pub(super) fn freshness(&self) -> Freshness {
-        let (wanted, running) = (self.cluster.spec.replicas, self.running().spec.replicas);
-        let scales = running != wanted
+        let (desired, running) = (self.cluster.spec.replicas, self.running().spec.replicas);
+        let scales = running != desired
             || self
                 .stateful_set
                 .as_ref()
                 .is_some_and(|set| set.replicas != running);
-        if wanted < running {
-            // Whether fewer brokers are possible is decided once: a topic that was made a moment
-            // ago must be seen.
+        if desired < running {
+            // A scale-in is admitted only once, so it must see a topic that was just created.
             Freshness::Now
         } else if scales || !self.moves.is_empty() {
             Freshness::Recent

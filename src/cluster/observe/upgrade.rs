@@ -1,5 +1,5 @@
-//! Whether the version of a single broker has ever started. One that has not cannot have written a
-//! newer format, so going back from it is no downgrade.
+//! Tracks whether the new version of a single broker has ever started. If not, it cannot have
+//! written a newer format, so a rollback is not a downgrade.
 
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::cluster::{Broker, Pod};
@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct UpgradeFrom {
     version: String,
-    /// Of the pod that ran then.
+    /// The revision of the pod that ran before the upgrade.
     revision: Option<String>,
 }
 
 impl UpgradeFrom {
-    /// What to record when the version in force changes `from` one `to` another, or stays.
+    /// Returns the annotation to record for a change of version. `from` and `to` may be equal.
     pub(super) fn next(
         recorded: Option<&Self>,
         (from, to): (&str, &str),
@@ -35,7 +35,7 @@ impl UpgradeFrom {
         (version_key(&next.version)? < version_key(to)?).then_some(next)
     }
 
-    /// Whether nothing newer than `version` is known to have started.
+    /// Returns true if it is certain that nothing newer than `version` has started.
     pub(super) fn allows(&self, version: &str, pod: &Pod) -> bool {
         (self.is_of(pod) || pod.has_started() == Some(false))
             && version_key(version) >= version_key(&self.version)

@@ -1,5 +1,4 @@
-//! Sixth stage, for the volumes: the claims of brokers that are yet to come, and how full volumes
-//! are.
+//! Observes volume usage, and the claims of brokers that have not started yet.
 
 use std::time::Duration;
 
@@ -21,8 +20,7 @@ use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
-/// Adds what the spec in force needs to know of brokers: also of those of which nothing exists
-/// yet.
+/// Adds the brokers that do not exist yet, then rejections, unwatched claims and volume usage.
 pub(super) async fn add_volumes(
     observer: &Observer,
     stored: &Stored<'_>,
@@ -31,7 +29,7 @@ pub(super) async fn add_volumes(
     now: DateTime<Utc>,
 ) -> Result<(), ObserveError> {
     let spec = chosen.spec(stored);
-    complete(brokers, spec.replicas);
+    fit_to_replicas(brokers, spec.replicas);
     add_rejections(&observer.memory, brokers, chosen.storage_bytes);
     if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
         find_claims(&observer.reader, stored, brokers, spec.replicas).await?;
@@ -40,7 +38,7 @@ pub(super) async fn add_volumes(
     Ok(())
 }
 
-/// What the API server refused or held back when it was asked for it last.
+/// Adds the expansions and evictions that the API server last refused.
 fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u64) {
     for claim in brokers
         .iter_mut()
@@ -57,8 +55,8 @@ fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u
     }
 }
 
-/// A StatefulSet takes any claim of the name that it needs. So the claims of brokers that are
-/// yet to start are looked for, also where no watch shows them.
+/// A StatefulSet uses any claim with a matching name, so the uncached claims of brokers that have
+/// not started yet are read from the API server.
 async fn find_claims(
     reader: &Reader,
     stored: &Stored<'_>,
@@ -77,8 +75,7 @@ async fn find_claims(
     Ok(())
 }
 
-/// How full the volumes are, where the operator may ask the kubelets. `needed`: volumes are to
-/// grow by themselves.
+/// Reads volume usage from the kubelets, if permitted. `needed`: automatic expansion is enabled.
 async fn measure_volumes(
     observer: &Observer,
     stored: &Stored<'_>,
@@ -109,8 +106,7 @@ async fn measure_volumes(
     .await;
 }
 
-/// How soon a cluster is to be looked at again although nothing changed: no watch tells that a
-/// disk fills, or why a pod is not made.
+/// Returns the requeue interval for unwatched state: disk usage, and why a pod is not created.
 pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) -> Option<Duration> {
     let runs = observed.brokers.iter().any(|broker| broker.pod.is_some());
     let measured = observer
@@ -124,8 +120,8 @@ pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) ->
         .min()
 }
 
-/// Every broker that should exist, and every one of which a pod or a claim does.
-fn complete(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
+/// Adds the missing desired brokers, and drops surplus ones that have neither a pod nor a claim.
+fn fit_to_replicas(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
     brokers.retain(|broker| {
         broker.ordinal < replicas || broker.pod.is_some() || broker.claim.is_some()
     });
@@ -135,7 +131,7 @@ fn complete(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
     brokers.sort_by_key(|broker| broker.ordinal);
 }
 
-/// A volume claim that the watches do not show, as it lacks the operator's labels.
+/// Reads a volume claim that is not cached because it lacks the operator's labels.
 pub(super) async fn unwatched_claim(
     reader: &Reader,
     cluster: ObjectKey<'_>,

@@ -1,51 +1,49 @@
 //! The generations of the brokers' pod template.
 //!
-//! Every change of a pod template restarts brokers, and an upgrade of the operator must restart
-//! none. So what a release improves in it is a new generation: a new cluster gets the newest, and
-//! one that runs keeps its own until its template changes anyway (`observe::history`).
+//! Every template change restarts brokers, and an operator upgrade must not. So a release that
+//! changes the template adds a generation. A new cluster gets the newest, and a running one keeps
+//! its own until its template changes anyway (`cluster::observe::history`).
 
 use serde::{Deserialize, Serialize};
 
-/// What each generation after the first brought, as what can happen to a cluster that does not have
-/// it. `None`: nothing that is worth a restart of its own.
-const WITHOUT: [Option<&str>; 2] = [
+/// The risk of lacking each generation after the first. `None`: not worth a restart of its own.
+const RISKS: [Option<&str>; 2] = [
     Some(
         "acknowledged records can be lost when a broker is killed (SIGKILL, out of memory, lost node)",
     ),
     None,
 ];
 
-/// How brokers' pods are made. A number and no list of names: a newer operator may have written it.
+/// A version of the pod template. It is not an enum, because a newer operator may have written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u32);
 
 impl Generation {
-    /// What was made before there were generations. It is never written, as it was not then.
+    /// The template from before generations existed. Annotations omit it, as they did then.
     pub const FIRST: Self = Self(1);
-    /// Records outlive a broker that is killed.
+    /// Records survive when a broker is killed.
     pub const KILL_SAFE: Self = Self(2);
-    /// Brokers are kept apart also where the spec says only a part of where they run, and serve who
-    /// shows a certificate.
+    /// Keeps brokers spread under partial scheduling settings, and admits mutual TLS clients.
     pub const APART: Self = Self(3);
-    /// What a new cluster gets.
+    /// The generation of a new cluster.
     #[allow(clippy::cast_possible_truncation, reason = "a handful")]
-    pub const NEWEST: Self = Self(1 + WITHOUT.len() as u32);
+    pub const NEWEST: Self = Self(1 + RISKS.len() as u32);
 
-    /// Every generation that this operator can make.
+    /// Returns every generation that this operator can render.
     pub fn all() -> impl Iterator<Item = Self> {
         (Self::FIRST.0..=Self::NEWEST.0).map(Self)
     }
 
-    /// Those that came after this one, each with what can happen without it.
+    /// Returns the later generations, each with the risk of lacking it.
     pub fn later(self) -> impl Iterator<Item = (Self, Option<&'static str>)> {
         Self::all()
             .skip(1)
-            .zip(WITHOUT)
+            .zip(RISKS)
             .filter(move |(generation, _)| *generation > self)
     }
 
-    /// Whether it is the first.
+    /// Returns true for the first generation.
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
     pub fn is_first(&self) -> bool {
         *self == Self::FIRST

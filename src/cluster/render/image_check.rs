@@ -8,8 +8,7 @@ use super::pod;
 use crate::k8s::metadata::{self, Owner};
 use crate::names;
 
-/// Its pod pulls and starts as the broker's would, but has no volume, and no priority by which it
-/// could preempt others.
+/// The pod starts like a broker's, but has no volume, and no priority that could preempt others.
 pub(crate) fn job(input: &Input<'_>) -> Value {
     let broker = pod::template(Generation::NEWEST, input)["spec"].take();
     let mut container = copy(

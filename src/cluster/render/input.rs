@@ -1,4 +1,4 @@
-//! What the objects of a cluster are made of.
+//! The input for rendering the objects of a cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use rivven_fsm::cluster::Capabilities;
 
 use crate::api::RivvenClusterSpec;
 
-/// What the objects are made of.
+/// The values that the objects are rendered from.
 pub struct Input<'a> {
     /// Name of the cluster.
     pub name: &'a str,
@@ -16,28 +16,27 @@ pub struct Input<'a> {
     pub uid: &'a str,
     /// The spec that is in force.
     pub spec: &'a RivvenClusterSpec,
-    /// Clients of other namespaces that the spec does not name are kept out.
+    /// Clients in other namespaces are denied unless the spec lists them.
     pub closed: bool,
-    /// What the broker version of the spec can do.
+    /// The capabilities of the spec's broker version.
     pub capabilities: Capabilities,
     /// DNS domain of the Kubernetes cluster.
     pub domain: &'a str,
-    /// Another value restarts every broker, in order.
+    /// A change of this value triggers a rolling restart.
     pub restarted_at: Option<&'a str>,
-    /// The certificate, where the spec asks for TLS and there is one.
+    /// The certificate, if TLS is enabled and one is available.
     pub certificate: Option<&'a Material>,
-    /// The hashes of the rules of who may do what, by the name of the ConfigMap, and of the users,
-    /// by [`crate::names::users_file`].
+    /// The hashes of RBAC rules, by ConfigMap name, and of users, by [`crate::names::users_file`].
     pub rules: &'a BTreeMap<String, String>,
 }
 
-/// A certificate, as far as it is rendered. Its key stays in its Secret.
+/// The public parts of a certificate. The private key stays in its Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Material {
-    /// Another value restarts every broker, in order: they read their certificate when they start.
+    /// A change triggers a rolling restart, because brokers load their certificate at startup.
     pub hash: String,
-    /// Whom brokers believe, as PEM.
+    /// The CA certificates that brokers trust, as PEM.
     pub authorities: String,
-    /// What they show, as PEM.
+    /// The certificate that brokers present, as PEM.
     pub shown: String,
 }

@@ -1,4 +1,4 @@
-//! Desired Kubernetes objects of an accepted spec. Pure: nothing is asked, nothing is written.
+//! Renders the desired Kubernetes objects of an accepted spec. Does no I/O.
 
 mod generation;
 pub(crate) mod image_check;

@@ -13,15 +13,15 @@ use crate::k8s::metadata::{self, Owner, annotate};
 use crate::k8s::pod_spec;
 use crate::names;
 
-/// Where the kubelet's probes seem to come from in an Istio ambient mesh.
+/// The source address of kubelet probes in an Istio ambient mesh.
 const ISTIO_PROBES: &str = "169.254.7.127/32";
 
-/// Every object of a new cluster.
+/// Renders every object of a new cluster.
 pub fn cluster(input: &Input<'_>) -> BTreeMap<Object, Value> {
     cluster_of(Generation::NEWEST, input)
 }
 
-/// Every object of a cluster whose pods are of this generation.
+/// Renders every object of a cluster at the given pod generation.
 pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object, Value> {
     let mut objects = BTreeMap::from([
         (Object::AuthSecret, auth_secret(input)),
@@ -47,7 +47,7 @@ pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object,
             .spec
             .ingress
             .as_ref()
-            .map(|wanted| (Object::Ingress, ingress(input, wanted))),
+            .map(|config| (Object::Ingress, ingress(input, config))),
     );
     if input.spec.is_monitored() {
         objects.insert(Object::ServiceMonitor, service_monitor(input));
@@ -66,13 +66,13 @@ fn metadata(input: &Input<'_>, name: &str) -> Value {
     metadata::of(&owner, name, &names::labels(input.name))
 }
 
-/// Without the token: it is random, and made once when the Secret is created.
+/// Omits the token, which is generated randomly when the Secret is created.
 fn auth_secret(input: &Input<'_>) -> Value {
     json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata(input, &names::auth_secret(input.name)), "type": "Opaque" })
 }
 
-/// `rivven.yaml` as the project documents it. The released broker reads no file; it is told the
-/// same by environment.
+/// Renders `rivven.yaml` as Rivven documents it. The released broker reads no file, and gets the
+/// same settings from environment variables.
 fn config_map(input: &Input<'_>) -> Value {
     let config = &input.spec.config;
     let mut file = json!({
@@ -98,7 +98,7 @@ fn config_map(input: &Input<'_>) -> Value {
     if input.spec.rules().is_some() {
         file["auth"]["rbac"] = json!({ "enabled": true, "path": pod::RULES_DIR });
     }
-    // JSON is YAML: what reads the one reads the other, and no value needs quoting of its own.
+    // JSON is valid YAML, and avoids YAML's quoting rules.
     let text = serde_json::to_string_pretty(&file).unwrap_or_default();
     let mut data = json!({ "rivven.yaml": text });
     if let Some(certificate) = input.certificate.filter(|_| input.spec.tls.enabled) {
@@ -112,8 +112,7 @@ fn config_map(input: &Input<'_>) -> Value {
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
 }
 
-/// What is asked of cert-manager, where the spec names an issuer. Brokers show it to clients and to
-/// each other.
+/// Renders the cert-manager Certificate for client and inter-broker TLS, if the spec has an issuer.
 fn certificate(input: &Input<'_>) -> Option<Value> {
     let issuer = input
         .spec
@@ -178,8 +177,8 @@ fn client_service(input: &Input<'_>) -> Value {
     service(input, &names::client_service(input.name), spec)
 }
 
-/// A Service for clients from inside. It has addresses of both IP families only if the spec says
-/// so: at one that no broker listens on, clients would be refused.
+/// Renders an internal Service. It is dual-stack only if the spec says so, because clients would be
+/// refused on an IP family that no broker listens on.
 fn service(input: &Input<'_>, name: &str, mut spec: Value) -> Value {
     if let Some(policy) = input.spec.ip_family_policy {
         spec["ipFamilyPolicy"] = json!(policy);
@@ -187,8 +186,8 @@ fn service(input: &Input<'_>, name: &str, mut spec: Value) -> Value {
     json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata(input, name), "spec": spec })
 }
 
-/// Both Services of the brokers have the labels that it selects by, and each broker is to be
-/// scraped once: through the headless one, which also has those that are not ready.
+/// Both internal Services match the selector. To scrape each broker once, only the headless one is
+/// kept, which also includes brokers that are not ready.
 fn service_monitor(input: &Input<'_>) -> Value {
     let metrics = &input.spec.metrics;
     let headless = names::headless_service(input.name);
@@ -198,7 +197,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
         "interval": metrics.scrape_interval.as_deref().unwrap_or("15s"),
         "relabelings": [
             { "action": "keep", "sourceLabels": ["__meta_kubernetes_service_name"], "regex": headless },
-            // As in the metrics of the operator.
+            // Matches the label in the operator's metrics.
             { "targetLabel": "name", "replacement": input.name },
         ],
     });
@@ -219,10 +218,9 @@ fn service_monitor(input: &Input<'_>) -> Value {
     )
 }
 
-/// One broker for clients from outside. A broker that is not ready has no endpoint here: its
-/// clients are refused at once and try another. Traffic comes by the broker's own node only
-/// (`Local`): there is one endpoint and nothing to spread, and brokers count the connections of
-/// each client's address, which a second hop would replace by the node's.
+/// Exposes one broker to external clients. An unready broker has no endpoint, so its clients fail
+/// fast and try another. The traffic policy is `Local`: one endpoint needs no balancing, and
+/// brokers count connections by client IP, which a second hop would replace with the node's.
 fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32) -> Value {
     let mut selector = names::selector(input.name);
     selector.insert(
@@ -249,20 +247,20 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
     service
 }
 
-/// By the port's number: its name says whether metrics are scraped.
-fn ingress(input: &Input<'_>, wanted: &IngressSpec) -> Value {
+/// Refers to the port by number, because its name depends on whether metrics are enabled.
+fn ingress(input: &Input<'_>, config: &IngressSpec) -> Value {
     let service =
         json!({ "name": names::client_service(input.name), "port": { "number": names::API_PORT } });
     let path = json!({ "path": "/", "pathType": "Prefix", "backend": { "service": service } });
-    let mut spec = json!({ "rules": [{ "host": wanted.host, "http": { "paths": [path] } }] });
-    if let Some(class) = &wanted.class_name {
+    let mut spec = json!({ "rules": [{ "host": config.host, "http": { "paths": [path] } }] });
+    if let Some(class) = &config.class_name {
         spec["ingressClassName"] = json!(class);
     }
-    if let Some(secret) = &wanted.tls_secret_name {
-        spec["tls"] = json!([{ "hosts": [wanted.host], "secretName": secret }]);
+    if let Some(secret) = &config.tls_secret_name {
+        spec["tls"] = json!([{ "hosts": [config.host], "secretName": secret }]);
     }
     let mut metadata = metadata(input, &names::ingress(input.name));
-    annotate(&mut metadata, &wanted.annotations);
+    annotate(&mut metadata, &config.annotations);
     json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "Ingress",
@@ -271,8 +269,7 @@ fn ingress(input: &Input<'_>, wanted: &IngressSpec) -> Value {
     })
 }
 
-/// Drains and the operator exclude each other through it: both evict, and one broker at a time may
-/// be away.
+/// Node drains and the operator both evict, so together they stop at most one broker at a time.
 fn disruption_budget(input: &Input<'_>) -> Value {
     json!({
         "apiVersion": "policy/v1",
@@ -286,12 +283,12 @@ fn disruption_budget(input: &Input<'_>) -> Value {
     })
 }
 
-/// Clients from where the spec says; the cluster port from brokers only; the HTTP API from brokers,
-/// the operator, and where Prometheus and Ingress controllers are. Switched off, it is about no pod:
-/// a policy that is taken away needs a right to delete that the operator does without.
+/// Opens the client port to the sources in the spec, the cluster port to brokers, and the HTTP API
+/// to brokers, the operator, and the monitoring and ingress namespaces. A disabled policy selects
+/// no pod, so that the operator needs no permission to delete it.
 ///
-/// Of a cluster that is not `closed`, clients may be anywhere unless the spec says from where, and
-/// switched off, it lets everything in.
+/// If the cluster is not `closed`, clients are unrestricted by default, and a disabled policy
+/// allows all traffic.
 fn network_policy(input: &Input<'_>) -> Value {
     let tcp = |port: u16| json!({ "protocol": "TCP", "port": port });
     let brokers = json!({ "podSelector": { "matchLabels": names::selector(input.name) } });
@@ -310,7 +307,7 @@ fn network_policy(input: &Input<'_>) -> Value {
     }
     let api: Vec<&Value> = [&brokers, &operator].into_iter().chain(&outside).collect();
     let mut clients = json!({ "ports": [tcp(names::CLIENT_PORT)] });
-    // Those from outside have no namespace, and addresses that nobody knows here.
+    // External clients have no namespace, and their addresses are unknown.
     let named = input.closed && input.spec.external_access.is_none();
     let from = policy.clients_from.as_deref().or(named.then_some(&[]));
     if let Some(from) = from {
@@ -328,8 +325,7 @@ fn network_policy(input: &Input<'_>) -> Value {
         json!({ "from": api, "ports": [tcp(names::API_PORT)] }),
     ];
     if policy.istio_ambient {
-        // The mesh carries every connection between pods through this port, whatever port it is to.
-        // A policy sees this one only.
+        // The mesh tunnels all pod-to-pod traffic through this port, so a policy sees no other.
         rules.push(json!({ "ports": [tcp(names::ISTIO_TUNNEL_PORT)] }));
     }
     let mut pods = json!({ "matchLabels": names::selector(input.name) });
@@ -352,7 +348,7 @@ fn network_policy(input: &Input<'_>) -> Value {
     })
 }
 
-/// Lets in pods with the operator's label only where the operator is: anybody may label a pod.
+/// Restricts the operator's peer entries to its namespace, because anybody can label a pod.
 pub fn admit_operator_of(namespace: &str, policy: &mut Value) {
     let rules = policy["spec"]["ingress"]
         .as_array_mut()
@@ -363,7 +359,7 @@ pub fn admit_operator_of(namespace: &str, policy: &mut Value) {
     }
 }
 
-/// The namespace in which a policy expects the operator, if it says one.
+/// Returns the namespace from which a policy admits the operator, if it names one.
 pub fn operator_of(policy: &Value) -> Option<&str> {
     let rules = policy["spec"]["ingress"].as_array()?.iter();
     let mut peers = rules.flat_map(|rule| rule["from"].as_array().into_iter().flatten());

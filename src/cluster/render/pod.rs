@@ -10,19 +10,16 @@ use crate::api::common::reference;
 use crate::k8s::{metadata, pod_spec};
 use crate::names;
 
-/// Where the volume is mounted: the data directory of the image.
+/// The mount path of the data volume, which is the image's data directory.
 pub(super) const DATA_DIR: &str = "/data";
-/// Where `rivven.yaml` is mounted.
+/// The mount path of `rivven.yaml`.
 const CONFIG_DIR: &str = "/etc/rivven";
-/// Where the certificate is mounted. Beside the configuration and not below it, where a read-only
-/// volume has no place for another.
+/// Not under `CONFIG_DIR`, because a read-only volume cannot hold another mount point.
 const TLS_DIR: &str = "/etc/rivven-tls";
-/// Where the rules of who may do what are mounted, beside the configuration for the same reason.
+/// The mount path of the RBAC rules, outside `CONFIG_DIR` for the same reason.
 pub(super) const RULES_DIR: &str = "/etc/rivven-rbac";
-/// Where the file of users is mounted.
 pub(super) const USERS_DIR: &str = "/etc/rivven-users";
-/// Annotations of the template that say what brokers were started with beside the spec: another
-/// value restarts them.
+/// The template annotations that track inputs other than the spec. A change restarts the brokers.
 pub const NOTES: [&str; 4] = [
     names::RESTARTED_AT,
     names::CERTIFICATE_HASH,
@@ -32,8 +29,7 @@ pub const NOTES: [&str; 4] = [
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// The template of the StatefulSet. A change of anything in it is a new revision, so it holds only
-/// what users own.
+/// Renders the pod template. Any change is a new revision, so it holds only user-controlled values.
 pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     let spec = input.spec;
     let inherited = &spec.inherited_metadata;
@@ -43,8 +39,7 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
     let mut pod = json!({
         "automountServiceAccountToken": false,
-        // Service variables of other objects named rivven would be read as the broker's own
-        // configuration.
+        // The broker would read the variables of a Service named rivven as its own configuration.
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": spec.termination_grace_period_seconds,
         "securityContext": security_context,
@@ -113,7 +108,7 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
         );
     }
     if let Some(secret) = spec.users() {
-        // Without the operator's own login, which is nobody else's.
+        // Mount only the users file, to keep the operator's login private.
         let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": [{ "key": names::USERS_KEY, "path": names::USERS_KEY }] });
         mount(
             &mut pod,
@@ -127,8 +122,8 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
         skip_replay(&mut pod);
         annotations.insert(names::REPLAYED.to_owned(), u64::MAX.to_string());
     }
-    // Brokers take no certificate for a login (read in the source of 0.0.22): they serve nobody who
-    // shows none, and ask for no more.
+    // Brokers do not treat a certificate as a login (per the 0.0.22 source). TLS already rejects
+    // clients without one, so no further login is required.
     let by_certificate = spec.auth.enabled && spec.auth.mechanism == Some(AuthMechanism::Mtls);
     if generation >= Generation::APART && by_certificate {
         push(
@@ -140,21 +135,19 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     json!({ "metadata": { "labels": labels, "annotations": annotations }, "spec": pod })
 }
 
-/// Tells the broker that all of its write-ahead log was replayed, by the file in which it notes
-/// that itself. It then deletes the log at each start. Every record that it acknowledged is in a
-/// segment and synced by then; a replay appends all of them again with offset 0, and no offset
-/// leads to the others any more.
+/// Overrides the broker's checkpoint file to mark its whole write-ahead log as replayed, so that it
+/// deletes the log at each start. Every acknowledged record is already synced to a segment. A
+/// replay would append them all again at offset 0 and make the originals unreachable.
 ///
-/// The directory is mounted by itself, so that the kubelet makes it as the volume is: the container
-/// runtime, which makes what is missing below a mount, would make it root's, and the broker could
-/// not write there.
+/// The directory has its own mount, so that the kubelet creates it with the volume's permissions.
+/// The container runtime would create it owned by root, and the broker could not write there.
 fn skip_replay(pod: &mut Value) {
     let wal = format!("{DATA_DIR}/wal");
-    let note = json!({ "path": "lsn", "fieldRef": { "apiVersion": "v1", "fieldPath": format!("metadata.annotations['{}']", names::REPLAYED) } });
+    let item = json!({ "path": "lsn", "fieldRef": { "apiVersion": "v1", "fieldPath": format!("metadata.annotations['{}']", names::REPLAYED) } });
     push(
         pod,
         VOLUMES,
-        json!({ "name": "replayed", "downwardAPI": { "items": [note] } }),
+        json!({ "name": "replayed", "downwardAPI": { "items": [item] } }),
     );
     push(
         pod,
@@ -199,21 +192,20 @@ fn spread(generation: Generation, input: &Input<'_>) -> Option<Value> {
     (!constraints.is_empty()).then(spread)
 }
 
-/// Who says only which nodes are right, or near what, says nothing about brokers beside each other:
-/// they stay apart.
+/// A spec that sets only node affinity or pod affinity keeps the default anti-affinity.
 fn affinity(generation: Generation, input: &Input<'_>) -> Value {
-    let Some(wanted) = &input.spec.affinity else {
-        return apart(input);
+    let Some(custom) = &input.spec.affinity else {
+        return anti_affinity(input);
     };
-    let mut affinity = json!(wanted);
-    if generation >= Generation::APART && wanted.pod_anti_affinity.is_none() {
-        affinity["podAntiAffinity"] = apart(input)["podAntiAffinity"].take();
+    let mut affinity = json!(custom);
+    if generation >= Generation::APART && custom.pod_anti_affinity.is_none() {
+        affinity["podAntiAffinity"] = anti_affinity(input)["podAntiAffinity"].take();
     }
     affinity
 }
 
-/// Brokers apart by host and by zone where that is possible, and together where it is not.
-fn apart(input: &Input<'_>) -> Value {
+/// Prefers, but does not require, different hosts and zones for the brokers.
+fn anti_affinity(input: &Input<'_>) -> Value {
     let term = |weight: u8, key: &str| {
         json!({
             "weight": weight,
@@ -245,7 +237,7 @@ fn container(input: &Input<'_>) -> Value {
             "readOnlyRootFilesystem": true,
             "capabilities": { "drop": ["ALL"] },
         },
-        // The broker's last words reach the user when it cannot do what is asked.
+        // Shows users the last log lines of a broker that fails.
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
     probes(input, &mut container);
@@ -258,12 +250,10 @@ fn container(input: &Input<'_>) -> Value {
     container
 }
 
-/// The room to start is the documented 300 s. It is asked every second and not every ten, and the
-/// other probes begin when it succeeds, so that a broker is in service one second after it serves
-/// and not eleven.
+/// The startup probe allows the documented 300 s. It gates the other probes, so it runs every
+/// second instead of every ten: a broker is in service one second after it serves, not eleven.
 fn probes(input: &Input<'_>, container: &mut Value) {
-    // The HTTP API asks no client for a certificate (read in the released source), so the kubelet
-    // may ask it.
+    // The kubelet can probe the HTTP API: it needs no client certificate (per the released source).
     let get = |path: &str| {
         let mut get = json!({ "path": path, "port": "metrics" });
         if input.spec.tls.enabled {
@@ -276,9 +266,8 @@ fn probes(input: &Input<'_>, container: &mut Value) {
     container["startupProbe"] = json!({ "httpGet": get(path("/health/startup")), "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 300 });
     container["livenessProbe"] = json!({ "httpGet": get(path("/health/live")), "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 3 });
     // The released broker stays "healthy" without a client port (observed on 0.0.22), so readiness
-    // asks that port. Where there is a better answer, it is asked for every second: in a rollout
-    // nobody restarts before the kubelet has noticed that the last one is back, and a broker that
-    // is asked a moment too early is not ready for a period more.
+    // probes that port. A readiness endpoint is probed every second, because a rollout waits for
+    // each broker to be ready, and a probe that comes just too early costs a whole period.
     container["readinessProbe"] = if split {
         json!({ "httpGet": get("/health/ready"), "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 15 })
     } else {
@@ -289,8 +278,7 @@ fn probes(input: &Input<'_>, container: &mut Value) {
 fn environment(input: &Input<'_>) -> Value {
     let spec = input.spec;
     let config = &spec.config;
-    // `[::]` admits IPv4 too (observed on 0.0.22), but cannot be listened on where the kernel has
-    // no IPv6.
+    // `[::]` accepts IPv4 too (observed on 0.0.22), but cannot be bound on a kernel without IPv6.
     let everywhere = if spec.ip_family_policy == Some(IpFamilyPolicy::PreferDualStack) {
         "[::]"
     } else {
@@ -358,8 +346,7 @@ fn environment(input: &Input<'_>) -> Value {
             "RIVVEN_ADVERTISE_ADDR",
             format!("$(RIVVEN_NODE_ID).{service}:{}", names::CLUSTER_PORT),
         );
-        // The Service and not a list of brokers: a list would change, and restart everybody, with
-        // each broker added.
+        // Use the Service, because a list of brokers would restart them all on each scale-out.
         set("RIVVEN_SEEDS", format!("{service}:{}", names::CLUSTER_PORT));
     }
     if spec.tls.enabled {
@@ -375,9 +362,8 @@ fn environment(input: &Input<'_>) -> Value {
             spec.tls.client_ca_secret_name.is_some().to_string(),
         );
     }
-    // Authentication is refused before anything is rendered; so far brokers are fenced by the
-    // NetworkPolicy. A released broker has no way to create a user: without this nobody could do
-    // anything.
+    // Brokers require a login by default, and a released broker cannot create users, so it would
+    // refuse every client without this.
     if !spec.auth.enabled {
         set("RIVVEN_NO_REQUIRE_AUTH", "true".to_owned());
     }

@@ -1,5 +1,4 @@
-//! What a new cluster begins with if it is restored: the volume of its first broker, and the Job that
-//! writes a backup to it.
+//! Renders the first broker's volume claim and the Job that restores a backup to it.
 
 use serde_json::{Value, json};
 
@@ -10,18 +9,16 @@ use crate::k8s::metadata::{self, Owner};
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
-/// How long the Job stays when it is done, for people who read its log.
-const KEPT: u32 = 7 * 24 * 3600;
+/// A finished Job is kept for this long, so that users can read its log.
+const TTL_SECONDS: u32 = 7 * 24 * 3600;
 
-/// What a volume is made for: another backup, or another size, needs another one. `set` is the desired
-/// StatefulSet.
+/// Hashes the backup and the claim spec of the desired StatefulSet. A change needs a new volume.
 pub fn fingerprint(from: &RestoreFrom, set: &Value) -> String {
     let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
     metadata::hash(&[json!([from, claim]).to_string().as_bytes()])
 }
 
-/// The volume claim as the StatefulSet would make it. It has no owner: records outlive
-/// their cluster.
+/// Renders the claim as the StatefulSet would. It has no owner, so records outlive their cluster.
 pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
     let template = &set["spec"]["volumeClaimTemplates"][0];
     let mut metadata = json!({
@@ -37,8 +34,8 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template["spec"] })
 }
 
-/// The Job that writes the volume claim with this uid. Its pod runs where the broker can: many volumes
-/// cannot leave the node, or the zone, that first used them.
+/// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the
+/// broker, because many volumes are bound to the node or zone that first used them.
 pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
     let owner = Owner {
         kind: "RivvenCluster",
@@ -71,14 +68,14 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
         archive: &from.source,
         service_account: from.service_account_name.as_deref(),
         security_context: broker["securityContext"].clone(),
-        // There must be room for the broker, too.
+        // The node must also fit the broker.
         resources: input.spec.resources.as_ref(),
         command: "restore",
         options,
     };
     let pods = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
     let mut spec = run.job_spec(&pods);
-    spec["ttlSecondsAfterFinished"] = json!(KEPT);
+    spec["ttlSecondsAfterFinished"] = json!(TTL_SECONDS);
     let pod = &mut spec["template"]["spec"];
     for field in [
         "affinity",

@@ -1,5 +1,4 @@
-//! How a broker is reached: directly by its DNS name, or through the API server when the operator
-//! runs outside.
+//! Reaches brokers by DNS name, or by port-forward if the operator runs outside the cluster.
 
 use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
@@ -15,7 +14,7 @@ use super::stream::{Stream, dial};
 use super::tls::Tls;
 use crate::names;
 
-/// Where a broker is. It is made from names only, never from a status that anybody may write.
+/// The address of a broker. Built from names only, never from a status that anybody may write.
 #[derive(Clone, Debug)]
 pub struct BrokerAddress {
     /// Namespace of the pod.
@@ -28,22 +27,22 @@ pub struct BrokerAddress {
     pub client_port: u16,
     /// Port of the HTTP API.
     pub api_port: u16,
-    /// How TLS is spoken there, if it is.
+    /// The TLS configuration. `None` means plaintext.
     pub tls: Option<Tls>,
-    /// Whom the operator may log in as, where the broker asks it to: the first that it takes.
+    /// The credentials to try, in order, if the broker requires authentication.
     pub logins: Vec<Login>,
 }
 
 impl BrokerAddress {
-    fn place(&self) -> (&str, &str, u16, u16) {
+    fn key(&self) -> (&str, &str, u16, u16) {
         (&self.namespace, &self.pod, self.client_port, self.api_port)
     }
 }
 
-/// A broker is the same one when its certificate is another, or its users are.
+/// Ignores certificates and credentials, which can change for the same broker.
 impl PartialEq for BrokerAddress {
     fn eq(&self, other: &Self) -> bool {
-        self.place() == other.place()
+        self.key() == other.key()
     }
 }
 
@@ -51,56 +50,53 @@ impl Eq for BrokerAddress {}
 
 impl Hash for BrokerAddress {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.place().hash(state);
+        self.key().hash(state);
     }
 }
 
-/// Tells where a port of a broker really is.
+/// Resolves a broker's port to a socket address.
 type Map = dyn Fn(&BrokerAddress, u16) -> SocketAddr + Send + Sync;
 
 /// Opens one end of a pipe to a port of a broker.
 type Pipes = dyn Fn(&BrokerAddress, u16) -> DuplexStream + Send + Sync;
 
-/// How brokers are reached.
+/// The way to connect to brokers.
 #[derive(Clone)]
 pub enum Access {
     /// By their DNS names.
     Direct,
     /// Through the API server's port-forward.
     PortForward(Client),
-    /// Not at all: what they are assumed to say counts, however old it is.
+    /// No connections: assumed responses are used, whatever freshness is requested.
     Nobody,
-    /// Wherever this says: brokers of tests.
+    /// At the socket address that the function returns. For tests.
     #[doc(hidden)]
     Mapped(Arc<Map>),
-    /// Within this process: brokers of tests whose clock is their own. A socket takes real time, in
-    /// which that clock runs on.
+    /// In-process, for tests with a paused clock, which would advance while waiting for a socket.
     #[doc(hidden)]
     Piped(Arc<Pipes>),
 }
 
 impl Access {
-    /// Whether no broker is ever asked.
-    pub(super) const fn is_to_nobody(&self) -> bool {
+    pub(super) const fn is_offline(&self) -> bool {
         matches!(self, Self::Nobody)
     }
 
-    /// A stream to one port of the broker.
     pub(super) async fn open(
         &self,
         address: &BrokerAddress,
         port: u16,
     ) -> Result<Box<dyn Stream>, Error> {
-        let stream = self.reach(address, port).await?;
+        let stream = self.connect(address, port).await?;
         match &address.tls {
             Some(tls) => Ok(Box::new(tls.over(&address.host, stream).await?)),
             None => Ok(stream),
         }
     }
 
-    async fn reach(&self, address: &BrokerAddress, port: u16) -> Result<Box<dyn Stream>, Error> {
+    async fn connect(&self, address: &BrokerAddress, port: u16) -> Result<Box<dyn Stream>, Error> {
         match self {
-            // TLS and the header `Host` have the name without the dot.
+            // TLS and the `Host` header use the name without the trailing dot.
             Self::Direct => dial((names::dialled(&address.host), port)).await,
             Self::PortForward(client) => forward(client, address, port).await,
             Self::Nobody => Err(Error::Unreachable("brokers are not asked".to_owned())),

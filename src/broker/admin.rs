@@ -1,5 +1,4 @@
-//! The HTTP API: health and version, which are public, and the administration of the cluster, by
-//! token.
+//! The HTTP API. Health and version are public; cluster administration requires a token.
 
 use std::time::Duration;
 
@@ -17,24 +16,21 @@ use super::text::one_line;
 use super::token::Token;
 use super::worker::WorkerHealth;
 
-/// How long a hand-over of the controller may take: its leader keeps still for an election's length
-/// first.
-const HANDOVER_LIMIT: Duration = Duration::from_secs(10);
-/// How large an answer about all topics may be, in bytes. The dashboard tells of 10 000 in about 2
-/// MiB.
-const ALL_TOPICS: usize = 8 * 1024 * 1024;
-/// How many topics are believed to be on one broker.
-const MOST_TOPICS: usize = 50_000;
-/// How large the answer of a worker may be, in bytes. It quotes the last error of each connector.
-const ALL_CONNECTORS: usize = 1024 * 1024;
+/// To transfer leadership, the controller leader first stays silent for one election timeout.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit for a response about all topics. The dashboard needs about 2 MiB for 10 000.
+const MAX_TOPICS_BYTES: usize = 8 * 1024 * 1024;
+/// A dashboard that reports more topics is not trusted.
+const MAX_TOPICS: usize = 50_000;
+/// The limit for a worker's response, which quotes the last error of each connector.
+const MAX_WORKER_BYTES: usize = 1024 * 1024;
 
-/// What a broker says of its health.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Health {
-    /// It answered 200.
+    /// The response was 200 with the status `healthy`.
     pub(super) ok: bool,
     pub(super) node_id: String,
-    /// It is the controller's leader.
+    /// The broker is the controller leader.
     pub(super) leader: bool,
 }
 
@@ -45,8 +41,8 @@ struct HealthBody {
     is_leader: bool,
 }
 
-/// `GET /health`. With the dashboard on, any unknown path answers 200 with HTML (observed on
-/// 0.0.22): only the JSON of the real route counts.
+/// With the dashboard on, any unknown path returns 200 with HTML (observed on 0.0.22), so the body
+/// must be the expected JSON.
 pub(super) async fn health(caller: &Caller, address: &BrokerAddress) -> Result<Health, Error> {
     let answer = Call::get("/health").to(caller, address).await?;
     let body: HealthBody = answer.json()?;
@@ -57,20 +53,19 @@ pub(super) async fn health(caller: &Caller, address: &BrokerAddress) -> Result<H
     })
 }
 
-/// What a worker says of its connectors. It answers 503 for ever (observed on 0.0.22): only the
-/// body counts.
+/// Reads only the body, because a worker always returns 503 (observed on 0.0.22).
 pub(super) async fn worker_health(
     caller: &Caller,
     address: &BrokerAddress,
 ) -> Result<WorkerHealth, Error> {
     Call::get("/health")
-        .at_most(ALL_CONNECTORS)
+        .at_most(MAX_WORKER_BYTES)
         .to(caller, address)
         .await?
         .json()
 }
 
-/// How far the run of a backup or a restore is.
+/// Returns the progress of a backup or restore, in percent.
 pub(super) async fn progress(caller: &Caller, address: &BrokerAddress) -> Result<u8, Error> {
     #[derive(Deserialize)]
     struct Progress {
@@ -98,8 +93,7 @@ fn version_in(line: &str) -> Option<String> {
     (!version.is_empty()).then(|| one_line(version))
 }
 
-/// A topic as the dashboard shows it. Its `replication_factor` there is a setting and no fact
-/// (observed on 0.0.22).
+/// A topic in the dashboard. The `replication_factor` there is only a setting (observed on 0.0.22).
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct TopicEntry {
     pub(super) name: String,
@@ -109,7 +103,6 @@ pub(super) struct TopicEntry {
     pub(super) partition_offsets: Vec<PartitionOffsets>,
 }
 
-/// How far a partition goes.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct PartitionOffsets {
     pub(super) partition: u32,
@@ -121,31 +114,29 @@ pub(super) struct PartitionOffsets {
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct GroupEntry {
     pub(super) group_id: String,
-    /// Records that it has yet to read, in all its topics.
+    /// The lag in records, summed over all topics.
     pub(super) total_lag: u64,
 }
 
-/// What the dashboard shows.
 #[derive(Deserialize)]
 pub(super) struct Dashboard {
     pub(super) topics: Vec<TopicEntry>,
     #[serde(default)]
     pub(super) consumer_groups: Vec<GroupEntry>,
-    /// What time it is to the broker.
+    /// The broker's current time.
     #[serde(default)]
     pub(super) timestamp: Option<Millis>,
 }
 
-/// The data of the dashboard: the only answer of the released broker that tells of more than one
-/// topic. `None`: there is no dashboard, and the path is unknown, or any path answers with the
-/// page; or it shows what cannot be.
+/// Fetches the released broker's only response that describes more than one topic. Returns `None`
+/// if there is no dashboard (404, or HTML for any path) or if the data is implausible.
 pub(super) async fn dashboard(
     caller: &Caller,
     address: &BrokerAddress,
     token: &Token,
 ) -> Result<Option<Dashboard>, Error> {
     let answer = Call::get("/dashboard/data")
-        .at_most(ALL_TOPICS)
+        .at_most(MAX_TOPICS_BYTES)
         .with(token)
         .to(caller, address)
         .await?;
@@ -154,30 +145,32 @@ pub(super) async fn dashboard(
     }
     let dashboard = answer.success()?.json::<Dashboard>().ok();
     let is_named = |topic: &TopicEntry| topic.name.len() <= MAX_NAME_LEN;
-    Ok(dashboard
-        .filter(|shown| shown.topics.len() <= MOST_TOPICS && shown.topics.iter().all(is_named)))
+    Ok(
+        dashboard
+            .filter(|data| data.topics.len() <= MAX_TOPICS && data.topics.iter().all(is_named)),
+    )
 }
 
-/// A first member of a cluster.
+/// A member of a cluster, for bootstrapping or for adding a learner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Member {
     /// Its node id.
     pub node_id: String,
-    /// Where the others reach its HTTP API, as a URL.
+    /// The URL at which peers reach its HTTP API.
     pub addr: String,
 }
 
-/// A member as a broker tells of it.
+/// A member as a broker reports it.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Node {
-    /// What Raft makes of the node id.
+    /// The [`raft_id`] of the node id.
     #[serde(default)]
     pub(super) id: u64,
     pub(super) addr: String,
     pub(super) is_voter: bool,
 }
 
-/// The number that Raft knows a node by: FNV-1a of its node id.
+/// Returns a node's numeric Raft id: the FNV-1a hash of its node id.
 pub(super) fn raft_id(node_id: &str) -> u64 {
     let hash = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     node_id.bytes().fold(0xcbf2_9ce4_8422_2325, hash)
@@ -188,7 +181,7 @@ struct MembershipBody {
     nodes: Vec<Node>,
 }
 
-/// The members that the broker knows of. Empty: it was never told.
+/// Returns the members that the broker knows: none until it is bootstrapped or has joined.
 pub(super) async fn membership(
     caller: &Caller,
     address: &BrokerAddress,
@@ -206,9 +199,9 @@ struct ReadBody {
     consistency: String,
 }
 
-/// Whether the controller's leader can read its metadata linearizably: more than half of the voters
-/// still follow it. A leader that lost them goes on saying that it is well (observed). Only its own
-/// "no" is one: taken for down, it would be restarted without handing over.
+/// Returns true if the controller leader still has a quorum. A leader that lost it keeps reporting
+/// healthy (observed). Only an explicit denial returns false, and other failures are errors: a
+/// leader that is considered down would be restarted without a leadership transfer.
 pub(super) async fn reads_linearizably(
     caller: &Caller,
     address: &BrokerAddress,
@@ -216,7 +209,7 @@ pub(super) async fn reads_linearizably(
 ) -> Result<bool, Error> {
     let path = "/api/v1/metadata/linearizable";
     let answer = Call::get(path)
-        .at_most(ALL_TOPICS)
+        .at_most(MAX_TOPICS_BYTES)
         .with(token)
         .to(caller, address)
         .await?;
@@ -226,7 +219,6 @@ pub(super) async fn reads_linearizably(
     Ok(answer.success()?.json::<ReadBody>()?.consistency == "linearizable")
 }
 
-/// Tells the broker who the first members are.
 pub(super) async fn bootstrap(
     caller: &Caller,
     address: &BrokerAddress,
@@ -241,9 +233,8 @@ pub(super) async fn bootstrap(
         .map(drop)
 }
 
-/// Tells the controller's leader of a node that is to learn what the others know. It answers when
-/// that node has caught up, which may take longer than a call may. Of a node that is a member
-/// already, it notes where it is, and nothing else.
+/// Adds a Raft learner. The controller leader responds once the node has caught up, which may
+/// exceed the timeout. For an existing member it only records the address.
 pub(super) async fn add_learner(
     caller: &Caller,
     address: &BrokerAddress,
@@ -258,7 +249,6 @@ pub(super) async fn add_learner(
         .map(drop)
 }
 
-/// Tells the controller's leader who the voters are.
 pub(super) async fn change_membership(
     caller: &Caller,
     address: &BrokerAddress,
@@ -273,16 +263,15 @@ pub(super) async fn change_membership(
         .map(drop)
 }
 
-/// What became of a request to hand over.
+/// The result of a leadership transfer request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Handover {
     Begun,
-    /// The leader does not know where the other node is. It knows only those that it was told of
+    /// The leader lacks the target's address. It knows only the addresses that it has received
     /// since it started (read in the source of 0.0.22).
     AddressUnknown,
 }
 
-/// Asks the controller's leader to hand over to another broker.
 pub(super) async fn transfer_leadership(
     caller: &Caller,
     address: &BrokerAddress,
@@ -295,7 +284,7 @@ pub(super) async fn transfer_leadership(
     )?;
     let answer = call
         .with(token)
-        .within(HANDOVER_LIMIT)
+        .within(HANDOVER_TIMEOUT)
         .to(caller, address)
         .await?;
     if answer.status == StatusCode::NOT_FOUND {
@@ -311,7 +300,7 @@ struct ProposalBody {
     error: Option<String>,
 }
 
-/// Proposes a change of the metadata. An answer of 200 may carry a refusal (observed).
+/// Proposes a metadata change. A 200 response may contain an error (observed).
 pub(super) async fn propose(
     caller: &Caller,
     address: &BrokerAddress,
@@ -340,7 +329,7 @@ fn outcome(proposal: ProposalBody) -> Result<(), Error> {
                 .map_or_else(|| message.to_string(), str::to_owned)
         });
     match refusal.or(proposal.error) {
-        Some(words) => Err(Error::refused(words)),
+        Some(message) => Err(Error::refused(message)),
         None if proposal.success => Ok(()),
         None => Err(Error::Protocol(
             "/api/v1/propose: neither success nor error".to_owned(),
@@ -354,7 +343,7 @@ mod tests {
     use crate::broker::http::tests::answering;
 
     #[tokio::test]
-    async fn only_the_json_of_the_real_route_is_health() {
+    async fn health_requires_valid_json() {
         let body = r#"{"status":"healthy","node_id":1,"node_id_str":"rivven-x-0","is_leader":true,"leader_id":1,"cluster_mode":false}"#;
         for (status, ok) in [(200, true), (503, false)] {
             let (caller, address) = answering(status, body.len(), body).await;
@@ -372,20 +361,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_is_never_further_than_its_end() {
+    async fn progress_is_capped_at_100_percent() {
         for (body, expected) in [
             (r#"{"percent":42}"#, Ok(42)),
             (r#"{"percent":142}"#, Ok(100)),
             ("{}", Err(())),
         ] {
             let (caller, address) = answering(200, body.len(), body).await;
-            let told = progress(&caller, &address).await.map_err(drop);
-            assert_eq!(told, expected, "{body}");
+            let percent = progress(&caller, &address).await.map_err(drop);
+            assert_eq!(percent, expected, "{body}");
         }
     }
 
     #[tokio::test]
-    async fn a_refusal_within_a_success_is_a_refusal() {
+    async fn proposal_error_in_http_200_is_an_error() {
         let propose = async |body: &str| {
             let (caller, address) = answering(200, body.len(), body).await;
             propose(
@@ -411,10 +400,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_version_is_read_from_the_metrics_and_no_more_than_that() {
-        let told =
+        let body =
             "# TYPE rivven_info gauge\nrivven_info{node_id_str=\"a\",version=\"0.0.22\"} 1\n";
-        // The rest of the answer never comes.
-        let (caller, address) = answering(200, 1_000_000, told).await;
+        // The rest of the response never arrives.
+        let (caller, address) = answering(200, 1_000_000, body).await;
         assert_eq!(version(&caller, &address).await.as_deref(), Ok("0.0.22"));
         for wrong in ["rivven_info{} 1", "rivven_info{version=\"\"} 1\n", ""] {
             let (caller, address) = answering(200, wrong.len(), wrong).await;

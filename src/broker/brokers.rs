@@ -1,4 +1,4 @@
-//! All brokers: what each answered when it was last asked, and the sessions with it.
+//! All brokers, with their cached responses and sessions.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::error::Error;
 use super::groups::Groups;
 use super::listing::Listing;
 use super::record_requests::GroupLag;
-use super::remembered::{ANSWER_COUNTS, Freshness, Remembered};
+use super::remembered::{Cached, Freshness, RESPONSE_TTL};
 use super::request::Request;
 use super::sessions::Sessions;
 use super::worker::Workers;
@@ -29,31 +29,27 @@ pub struct Brokers {
 
 pub(super) struct Shared {
     pub(super) caller: Caller,
-    /// How long a listing of topics counts.
-    pub(super) listing_counts: Duration,
-    known: Mutex<HashMap<BrokerAddress, Arc<Known>>>,
+    pub(super) listing_ttl: Duration,
+    known: Mutex<HashMap<BrokerAddress, Arc<BrokerState>>>,
     workers: Workers,
 }
 
-/// What became of listing the topics.
 type Listed = Result<Arc<Listing>, Error>;
 
-/// What is known of one broker. Each lock is held while the broker is asked, so that many who want
-/// to know ask once.
+/// The state of one broker. Async locks are held during a request, so that callers share it.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct BrokerState {
     pub(super) sessions: Sessions,
-    pub(super) health: tokio::sync::Mutex<Option<Remembered<Answer>>>,
-    pub(super) partitions: tokio::sync::Mutex<Option<Remembered<Partitions>>>,
-    pub(super) topics: tokio::sync::Mutex<Option<Remembered<Listed>>>,
+    pub(super) health: tokio::sync::Mutex<Option<Cached<Answer>>>,
+    pub(super) partitions: tokio::sync::Mutex<Option<Cached<Partitions>>>,
+    pub(super) topics: tokio::sync::Mutex<Option<Cached<Listed>>>,
     pub(super) groups: Groups,
     pub(super) canary: tokio::sync::Mutex<Answers>,
-    /// A start of the broker, and the topics that held nothing from before they were made when it
-    /// was asked.
+    /// A container id, and the topics in which that container had no leftover records.
     clean: Mutex<(String, BTreeSet<String>)>,
 }
 
-impl Known {
+impl BrokerState {
     pub(super) fn clean(&self) -> MutexGuard<'_, (String, BTreeSet<String>)> {
         self.clean.lock()
     }
@@ -62,29 +58,26 @@ impl Known {
 impl Brokers {
     /// Brokers that are reached by `access`.
     pub fn new(access: Access) -> Self {
-        Self::with_resync(access, Arc::new(|_, _, _| {}), ANSWER_COUNTS)
+        Self::with_resync(access, Arc::new(|_, _, _| {}), RESPONSE_TTL)
     }
 
-    /// The same, with every call told to `observer`, for objects that are looked at again after
-    /// `resync`: the first of them that is has the topics listed anew, and the others take what it
-    /// was told.
+    /// Like [`Self::new`], but reports every call to `observer` and caches topic listings so that
+    /// the first object of each `resync` period refreshes the listing and the others reuse it.
     pub fn with_resync(access: Access, observer: CallObserver, resync: Duration) -> Self {
-        // Less than the least that the resyncs of two objects are apart, and more than what lies
-        // between theirs.
-        let listing_counts = resync.mul_f64(0.8);
+        // Shorter than one object's resync interval, longer than the spread between objects.
+        let listing_ttl = resync.mul_f64(0.8);
         let (known, workers) = (Mutex::default(), Workers::default());
         Self {
             shared: Arc::new(Shared {
                 caller: Caller::new(access, observer),
-                listing_counts,
+                listing_ttl,
                 known,
                 workers,
             }),
         }
     }
 
-    /// Takes answers as given, as if this start of the broker had just given them: for who plans or
-    /// measures without brokers.
+    /// Caches responses as if this container had sent them, to plan or benchmark without brokers.
     pub async fn assume(
         &self,
         address: &BrokerAddress,
@@ -93,13 +86,12 @@ impl Brokers {
         partitions: Partitions,
     ) {
         let known = self.known(address);
-        *known.health.lock().await = Some(Remembered::answer(container_id, answer, ANSWER_COUNTS));
+        *known.health.lock().await = Some(Cached::answer(container_id, answer, RESPONSE_TTL));
         *known.partitions.lock().await =
-            Some(Remembered::answer(container_id, partitions, ANSWER_COUNTS));
+            Some(Cached::answer(container_id, partitions, RESPONSE_TTL));
     }
 
-    /// Forgets what the brokers said of their cluster and of their partitions: it was just changed,
-    /// or may have been.
+    /// Drops the cached health, partitions and topics of these brokers after a possible change.
     pub async fn invalidate(&self, addresses: impl Iterator<Item = &BrokerAddress>) {
         for address in addresses {
             let known = self.known(address);
@@ -115,8 +107,8 @@ impl Brokers {
         known.retain(|address, _| address.namespace != namespace || !gone(&address.pod));
     }
 
-    /// How many records of these topics a group has yet to read, if that is known. As old as an
-    /// answer may be: it changes with every record, and is told in a status.
+    /// Returns a group's lag on these topics, if known. It is cached for the full TTL, because it
+    /// changes with every record and is written to a status.
     pub async fn lag(
         &self,
         address: &BrokerAddress,
@@ -134,14 +126,12 @@ impl Brokers {
             .await
     }
 
-    /// How far consumer groups are behind, as the last listing of topics told, those first that are
-    /// furthest. Nobody is asked.
+    /// Returns the group lags from the last topic listing, largest first, without a request.
     pub fn cached_lags(&self, address: &BrokerAddress) -> Arc<[(String, u64)]> {
-        self.known(address).groups.shown()
+        self.known(address).groups.lags()
     }
 
-    /// What the worker of a connect says of its connectors. It is asked when this start of it was
-    /// not asked yet, or when the answer is old.
+    /// Returns the connector health that a Connect worker reports, cached per container.
     pub async fn worker(
         &self,
         address: &BrokerAddress,
@@ -156,19 +146,19 @@ impl Brokers {
             .await
     }
 
-    /// How far the run of a backup or a restore is, in hundredths, if its pod can be asked.
+    /// Returns the progress of a backup or restore in percent, if its pod responds.
     pub async fn progress(&self, address: &BrokerAddress) -> Option<u8> {
         let caller = &self.shared.caller;
-        let asked = caller.timed("progress", admin::progress(caller, address));
-        asked.await.ok()
+        let request = caller.timed("progress", admin::progress(caller, address));
+        request.await.ok()
     }
 
-    /// Forgets the workers of a connect.
-    pub fn forget_workers(&self, namespace: &str, is_one: impl Fn(&str) -> bool) {
-        self.shared.workers.forget(namespace, is_one);
+    /// Drops the cached state of the matching Connect workers.
+    pub fn forget_workers(&self, namespace: &str, matches: impl Fn(&str) -> bool) {
+        self.shared.workers.forget(namespace, matches);
     }
 
-    pub(super) fn known(&self, address: &BrokerAddress) -> Arc<Known> {
+    pub(super) fn known(&self, address: &BrokerAddress) -> Arc<BrokerState> {
         let mut known = self.shared.known.lock();
         Arc::clone(known.entry(address.clone()).or_default())
     }
@@ -186,12 +176,12 @@ impl Brokers {
             .await
     }
 
-    /// How fresh an answer must be, where `asked` is what is wished for.
-    pub(super) fn freshness(&self, asked: Freshness) -> Freshness {
-        if self.shared.caller.access.is_to_nobody() {
+    /// Returns the requested freshness, or `Settled` when offline.
+    pub(super) fn freshness(&self, request: Freshness) -> Freshness {
+        if self.shared.caller.access.is_offline() {
             Freshness::Settled
         } else {
-            asked
+            request
         }
     }
 }

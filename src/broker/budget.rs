@@ -1,4 +1,4 @@
-//! What brokers may cost the operator, whatever they answer: memory, and time of a processor.
+//! Limits the memory and CPU time that broker responses can cost the operator.
 //!
 //! Anybody who may create a `RivvenCluster` chooses what runs as its brokers.
 
@@ -9,26 +9,25 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const MIB: usize = 1024 * 1024;
-/// How much memory the answers that are being read may take together, in bytes.
-const ALL: usize = 48 * MIB;
-/// How much of it those of one namespace may take, so that the others can go on. Metadata of 10 000
-/// topics with three partitions take less than 20 MiB.
-const ONE_NAMESPACE: usize = 24 * MIB;
-/// How much more memory than bytes on the wire an answer may take once it is decoded. Short names
-/// take several times as much.
-const GROWTH: usize = 8;
-/// How much memory any answer may take.
-const LEAST: usize = 64 * 1024;
+/// The memory for all responses that are being read, in bytes.
+const TOTAL: usize = 48 * MIB;
+/// The share of one namespace, so that it cannot starve the others. The metadata of 10 000 topics
+/// with three partitions takes less than 20 MiB.
+const PER_NAMESPACE: usize = 24 * MIB;
+/// The allowed ratio of decoded size to wire size. Short names grow several times.
+const DECODE_FACTOR: usize = 8;
+/// The memory that every response gets in addition.
+const BASE_BYTES: usize = 64 * 1024;
 
 /// The budget of a process.
 pub(super) struct Budget {
     memory: Arc<Semaphore>,
-    /// Those of the namespaces whose brokers are being asked.
+    /// The semaphores of the namespaces with open connections.
     namespaces: Mutex<HashMap<String, Weak<Semaphore>>>,
     logins: Arc<Semaphore>,
 }
 
-/// The part of it that is for the brokers of one namespace.
+/// One namespace's share of the budget.
 #[derive(Clone)]
 pub(super) struct Allowance {
     own: Arc<Semaphore>,
@@ -36,9 +35,8 @@ pub(super) struct Allowance {
     logins: Arc<Semaphore>,
 }
 
-/// Memory that an answer may take while this is held.
+/// Memory reserved for a response until this is dropped.
 pub(super) struct Reserved {
-    /// How much, in bytes.
     pub(super) bytes: usize,
     _permits: [Option<OwnedSemaphorePermit>; 2],
 }
@@ -47,7 +45,7 @@ impl Default for Budget {
     fn default() -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         Self {
-            memory: semaphore(ALL),
+            memory: semaphore(TOTAL),
             namespaces: Mutex::default(),
             logins: semaphore(1),
         }
@@ -62,7 +60,7 @@ impl Budget {
             .get(namespace)
             .and_then(Weak::upgrade)
             .unwrap_or_else(|| {
-                let own = Arc::new(Semaphore::new(ONE_NAMESPACE));
+                let own = Arc::new(Semaphore::new(PER_NAMESPACE));
                 namespaces.insert(namespace.to_owned(), Arc::downgrade(&own));
                 own
             });
@@ -75,15 +73,14 @@ impl Budget {
 }
 
 impl Allowance {
-    /// Waits until there is memory for an answer of so many bytes.
+    /// Waits until there is memory for a response of `length` bytes.
     pub(super) async fn reserve(&self, length: usize) -> Reserved {
         let bytes = length
-            .saturating_mul(GROWTH)
-            .saturating_add(LEAST)
-            .min(ONE_NAMESPACE);
+            .saturating_mul(DECODE_FACTOR)
+            .saturating_add(BASE_BYTES)
+            .min(PER_NAMESPACE);
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        // In this order: who waits for a namespace that has used up its own keeps nothing from the
-        // others.
+        // Namespace first, so that waiting for an exhausted namespace holds no shared permits.
         let own = Arc::clone(&self.own).acquire_many_owned(permits).await.ok();
         let all = Arc::clone(&self.all).acquire_many_owned(permits).await.ok();
         Reserved {
@@ -92,7 +89,7 @@ impl Allowance {
         }
     }
 
-    /// Waits until no other key is derived from a password.
+    /// Waits for the only permit to derive a key from a password.
     pub(super) async fn derive_key(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.logins).acquire_owned().await.ok()
     }
@@ -107,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_namespace_that_has_used_up_its_memory_stands_in_nobodys_way() {
+    async fn exhausted_memory_budget_does_not_block_other_namespaces() {
         let budget = Budget::default();
         let waits = async |namespace: &str| {
             timeout(Duration::from_secs(1), budget.of(namespace).reserve(1))

@@ -1,5 +1,4 @@
-//! What every call to a broker needs: a way to it, memory for the answer, and somebody who is told
-//! how it went.
+//! The context of every broker call: access, memory budget and metrics observer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use super::access::Access;
 use super::budget::Budget;
 use super::error::Error;
 
-/// Told of every call: operation, `ok` or the category of the error, and how long it took.
+/// Receives each call's operation, result (`ok` or the error category) and duration.
 pub type CallObserver = Arc<dyn Fn(&'static str, &'static str, Duration) + Send + Sync>;
 
 pub(super) struct Caller {
@@ -28,18 +27,18 @@ impl Caller {
         }
     }
 
-    /// Makes a call and tells the observer of it.
+    /// Runs a call and reports it to the observer.
     pub(super) async fn timed<T>(
         &self,
         operation: &'static str,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let began = Instant::now();
+        let start = Instant::now();
         let outcome = call.await;
         (self.observer)(
             operation,
             outcome.as_ref().map_or_else(Error::category, |_| "ok"),
-            began.elapsed(),
+            start.elapsed(),
         );
         outcome
     }

@@ -4,7 +4,7 @@ use rivven_fsm::cluster::canary::Topic;
 use tokio::sync::MutexGuard;
 
 use super::access::BrokerAddress;
-use super::brokers::{Brokers, Known};
+use super::brokers::{BrokerState, Brokers};
 use super::canary_requests::{Answers, FindCanary, WriteCanary};
 use super::error::Error;
 use super::topic_changes::CreateTopic;
@@ -18,13 +18,12 @@ pub(crate) struct CanaryTopic {
 }
 
 impl CanaryTopic {
-    /// Whether the topic exists, and the first refused write. A container that has answered is not
-    /// asked again.
+    /// Returns the topic's state and the first refused write. The lookup is cached per container.
     pub(crate) async fn find(&self) -> (Topic, Option<String>) {
         let known = self.brokers.known(&self.address);
         let mut answers = self.answers(&known).await;
         if answers.needs_lookup() {
-            answers.note(
+            answers.record(
                 &self
                     .brokers
                     .call(&self.address, &self.container_id, &FindCanary(&self.name))
@@ -53,7 +52,7 @@ impl CanaryTopic {
             .await;
         let mut answers = known.canary.lock().await;
         if answers.container_id == self.container_id {
-            answers.note(&outcome);
+            answers.record(&outcome);
         }
         outcome
     }
@@ -71,7 +70,7 @@ impl CanaryTopic {
         if outcome.as_ref().is_err_and(Error::is_storage_failure) {
             self.answers(&self.brokers.known(&self.address))
                 .await
-                .note(&outcome);
+                .record(&outcome);
         }
         match outcome {
             Err(error) if !error.is_already_exists() => Err(error),
@@ -79,7 +78,7 @@ impl CanaryTopic {
         }
     }
 
-    async fn answers<'a>(&self, known: &'a Known) -> MutexGuard<'a, Answers> {
+    async fn answers<'a>(&self, known: &'a BrokerState) -> MutexGuard<'a, Answers> {
         let mut answers = known.canary.lock().await;
         if answers.container_id != self.container_id {
             *answers = Answers::of(&self.container_id);

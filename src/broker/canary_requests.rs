@@ -1,4 +1,4 @@
-//! Requests about the canary topic, and what their answers mean.
+//! Requests for the canary topic, and the interpretation of their responses.
 
 use hyper::body::Bytes;
 use rivven_fsm::cluster::canary::Topic;
@@ -11,8 +11,8 @@ use super::record_requests::DeleteRecords;
 use super::remembered::FIRST_RETRY;
 use super::request::Request;
 
-/// After how many records the earlier ones are deleted: about twice a day.
-const KEPT: u64 = 1000;
+/// Older records are deleted after this many writes: about twice a day.
+const TRIM_EVERY: u64 = 1000;
 
 /// Fails with "not found" if the topic does not exist.
 pub(super) struct FindCanary<'a>(pub(super) &'a str);
@@ -55,7 +55,7 @@ impl Request for WriteCanary<'_> {
             Response::Published { offset, .. } => offset,
             other => return Err(unexpected(Self::OPERATION, &other)),
         };
-        if offset > 0 && offset.is_multiple_of(KEPT) {
+        if offset > 0 && offset.is_multiple_of(TRIM_EVERY) {
             let offsets = &[(0, offset)];
             // The write has succeeded, and the next deletion makes up for this one.
             let _ = DeleteRecords { topic, offsets }.send(connection).await;
@@ -64,16 +64,16 @@ impl Request for WriteCanary<'_> {
     }
 }
 
-/// What one container of a broker has answered.
+/// The canary results of one broker container.
 #[derive(Default)]
 pub(super) struct Answers {
     pub(super) container_id: String,
     pub(super) topic: Option<Topic>,
     pub(super) refusal: Option<String>,
     was_found: bool,
-    asked_at: Option<Instant>,
-    /// Whether the last request failed with "not found", if it failed. Once the topic was found, only
-    /// the second failure of a kind counts: the pod's status may not show a restart yet.
+    sent_at: Option<Instant>,
+    /// Set if the last request failed, and true for "not found". Once the topic was found, a
+    /// failure must repeat to take effect, because the pod's status may not show a restart yet.
     last_failure: Option<bool>,
 }
 
@@ -85,14 +85,14 @@ impl Answers {
         }
     }
 
-    /// Thousands of topics may ask at once, so a failed lookup is not repeated for each.
+    /// Thousands of topics may reconcile at once, so a failed lookup is not repeated for each.
     pub(super) fn needs_lookup(&self) -> bool {
         let is_known = self.was_found || self.topic == Some(Topic::Missing);
-        !is_known && self.asked_at.is_none_or(|at| at.elapsed() >= FIRST_RETRY)
+        !is_known && self.sent_at.is_none_or(|at| at.elapsed() >= FIRST_RETRY)
     }
 
-    pub(super) fn note(&mut self, outcome: &Result<(), Error>) {
-        self.asked_at = Some(Instant::now());
+    pub(super) fn record(&mut self, outcome: &Result<(), Error>) {
+        self.sent_at = Some(Instant::now());
         let Err(error) = outcome else {
             (self.topic, self.was_found, self.last_failure) = (Some(Topic::Found), true, None);
             return;

@@ -1,13 +1,12 @@
-//! What each version of the broker can do, in one table.
+//! The capabilities of each broker version.
 //!
-//! The first column was observed on the released 0.0.22 (and read in its source), the second is
-//! what the project's documents describe. A build of one's own is described by the annotation
-//! [`ANNOTATION`].
+//! `STANDALONE` was observed on the released 0.0.22 (and read in its source); `CLUSTERED` follows
+//! Rivven's documentation. [`ANNOTATION`] describes a custom build.
 
 use rivven_fsm::cluster::Capabilities;
 use semver::Version;
 
-/// Annotation of a `RivvenCluster` that overrides rows, as `clustering=true,tls=false`.
+/// The `RivvenCluster` annotation that overrides capabilities, e.g. `clustering=true,tls=false`.
 pub const ANNOTATION: &str = "rivven.io/capabilities";
 
 /// Released brokers: standalone only, no TLS, no users.
@@ -40,9 +39,8 @@ const CLUSTERED: Capabilities = Capabilities {
     retention: true,
 };
 
-/// A version that says nothing (`latest`, a digest, a pre-release): the safe answer of each row,
-/// but clustering is tried. What clusters is none of the releases whose records need help after a
-/// kill.
+/// Safe defaults for an unknown version (`latest`, a digest, a pre-release), except that clustering
+/// is tried. No release that needs record repair after a kill supports clustering.
 const UNKNOWN: Capabilities = Capabilities {
     clustering: true,
     crash_safe_records: true,
@@ -52,11 +50,11 @@ const UNKNOWN: Capabilities = Capabilities {
 /// The first version that clusters.
 const FIRST_CLUSTERED: Version = Version::new(0, 1, 0);
 
-/// Versions for which the volume of a new broker can be written from a backup. `rivven-backup` has the
-/// same list, whose tests start a released broker of each on such a volume.
+/// The versions whose volumes can be prefilled from a backup. `rivven-backup` has the same list,
+/// and its tests start a released broker of each version on such a volume.
 const RESTORABLE: [&str; 1] = ["0.0.22"];
 
-/// Why a new cluster of this version cannot begin with a backup, if it cannot.
+/// Returns the reason if a new cluster of this version cannot start from a backup.
 pub fn without_restore(version: &str) -> Option<String> {
     let version = version.strip_prefix('v').unwrap_or(version);
     (!RESTORABLE.contains(&version)).then(|| {
@@ -67,7 +65,7 @@ pub fn without_restore(version: &str) -> Option<String> {
     })
 }
 
-/// What brokers of `version` can do.
+/// Returns the capabilities of `version`.
 pub fn capabilities(version: &str) -> Capabilities {
     match Version::parse(version.strip_prefix('v').unwrap_or(version)) {
         Ok(version) if !version.pre.is_empty() => UNKNOWN,
@@ -77,10 +75,9 @@ pub fn capabilities(version: &str) -> Capabilities {
     }
 }
 
-/// What the brokers of a cluster can do: by their version, with the rows that the annotation
-/// overrides.
+/// Returns a cluster's capabilities: those of its version, with the annotation's overrides.
 ///
-/// A single broker of a version that says nothing is run alone: the newest release can do no other.
+/// A single broker of unknown version runs standalone, the only mode of the newest release.
 pub fn capabilities_of(
     version: &str,
     brokers: u32,
@@ -93,9 +90,8 @@ pub fn capabilities_of(
     overridden(row, annotation)
 }
 
-/// The same once the brokers have told their versions, for where `version` says nothing: what all
-/// of them can do, as in a rollout there are two. How they are run stays as it was `decided`
-/// without knowing: it is in their template.
+/// If `version` is unknown, returns the capabilities common to all `reported` versions (a rollout
+/// has two). Clustering stays as `decided`, because it is part of the pod template.
 pub fn as_reported<'a>(
     decided: Capabilities,
     version: &str,
@@ -110,8 +106,7 @@ pub fn as_reported<'a>(
             clustering: decided.clustering,
             ..row
         },
-        // Members of a cluster replicate. That nobody tells where is not to say that there is
-        // nothing to lose.
+        // Clustered brokers replicate: unknown placement does not mean that no data is at risk.
         None => Capabilities {
             partition_metadata: decided.clustering,
             ..decided
@@ -174,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_get_their_column() {
+    fn capabilities_follow_the_version() {
         for old in ["0.0.1", "0.0.22", "v0.0.22", "0.0.99"] {
             assert_eq!(capabilities(old), STANDALONE, "{old}");
         }
@@ -187,21 +182,21 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_tell_their_versions_can_do_what_all_of_them_can() {
+    fn mixed_versions_have_only_common_capabilities() {
         let decided = capabilities_of("latest", 3, None).unwrap();
-        let told =
+        let reported =
             |versions: &[&str]| as_reported(decided, "latest", versions.iter().copied(), None);
         assert_eq!(
-            told(&["0.1.0", "0.1.1"]),
+            reported(&["0.1.0", "0.1.1"]),
             CLUSTERED,
             "in the middle of a rollout"
         );
-        assert!(!told(&["0.0.22", "0.1.0"]).partition_metadata);
+        assert!(!reported(&["0.0.22", "0.1.0"]).partition_metadata);
         assert!(
-            told(&[]).partition_metadata,
+            reported(&[]).partition_metadata,
             "unknown is not that there is nothing to lose"
         );
-        assert!(!told(&[]).online_growth_when_full);
+        assert!(!reported(&[]).online_growth_when_full);
         let own = as_reported(
             decided,
             "latest",

@@ -1,11 +1,9 @@
-//! A connection over which many requests are under way at once. The broker answers in the order in
-//! which it was asked, so nobody waits for another's answer before asking. On the released broker
-//! an answer that is waited for takes 44 ms.
+//! A pipelined connection. The broker responds in request order, so a request need not wait for the
+//! previous response. A synchronous round trip takes 44 ms on the released broker.
 //!
-//! The requests and answers are the published `rivven-protocol`'s. The published client is not
-//! used: it has no way to ask for the cluster's metadata (its pipelined client frames requests as
-//! no broker reads them, observed on 0.0.22), and it dials by itself, where the operator may have
-//! to go through the API server.
+//! The messages come from `rivven-protocol`. The published client is not used: it cannot request
+//! cluster metadata (brokers cannot read its pipelined frames, observed on 0.0.22), and it dials by
+//! itself, whereas the operator may need a port-forward.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,49 +20,47 @@ use super::error::Error;
 use super::footprint;
 use super::stream::Stream;
 
-/// How many requests may wait to be written.
-const UNDER_WAY: usize = 64;
+/// The number of requests that may wait to be written.
+const QUEUE_SIZE: usize = 64;
 
 /// A connection to a broker. It ends when this is dropped.
 pub(super) struct Connection {
-    questions: mpsc::Sender<Question>,
+    requests: mpsc::Sender<Pending>,
     correlation: AtomicU32,
-    last_answer: Mutex<Instant>,
-    /// What the broker's answers may cost.
+    last_response: Mutex<Instant>,
     pub(super) allowance: Allowance,
 }
 
-type Asker = oneshot::Sender<Result<Response, Error>>;
+type Waiter = oneshot::Sender<Result<Response, Error>>;
 
-/// A request on its way, and who waits for the answer.
-struct Question {
+/// A queued request, and the channel for its response.
+struct Pending {
     correlation: u32,
     frame: Vec<u8>,
-    asker: Asker,
+    waiter: Waiter,
 }
 
 impl Connection {
     pub(super) fn over(stream: Box<dyn Stream>, allowance: Allowance) -> Self {
-        let (questions, asked) = mpsc::channel(UNDER_WAY);
-        tokio::spawn(serve(stream, asked, allowance.clone()));
+        let (requests, queue) = mpsc::channel(QUEUE_SIZE);
+        tokio::spawn(serve(stream, queue, allowance.clone()));
         Self {
-            questions,
+            requests,
             correlation: AtomicU32::new(0),
-            last_answer: Mutex::new(Instant::now()),
+            last_response: Mutex::new(Instant::now()),
             allowance,
         }
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.questions.is_closed()
+        self.requests.is_closed()
     }
 
-    /// How long ago the broker answered.
     pub(super) fn idle(&self) -> Duration {
-        self.last_answer.lock().elapsed()
+        self.last_response.lock().elapsed()
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(super) async fn exchange(&self, request: Request) -> Result<Response, Error> {
         let correlation = self
             .correlation
@@ -75,19 +71,19 @@ impl Connection {
                 .to_wire(WireFormat::Postcard, correlation)
                 .map_err(Error::protocol)?,
         )?;
-        let (asker, answer) = oneshot::channel();
+        let (waiter, response) = oneshot::channel();
         let closed = || Error::Unreachable("the broker closed the connection".to_owned());
-        self.questions
-            .send(Question {
+        self.requests
+            .send(Pending {
                 correlation,
                 frame,
-                asker,
+                waiter,
             })
             .await
             .map_err(|_| closed())?;
-        let answer = answer.await.map_err(|_| closed())??;
-        *self.last_answer.lock() = Instant::now();
-        match answer {
+        let response = response.await.map_err(|_| closed())??;
+        *self.last_response.lock() = Instant::now();
+        match response {
             Response::Error { message } => Err(Error::refused(message)),
             Response::Throttled {
                 throttle_time_ms,
@@ -97,13 +93,12 @@ impl Connection {
                 Duration::from_millis(throttle_time_ms),
                 &format!("{quota_type} of {entity}"),
             )),
-            answer => Ok(answer),
+            response => Ok(response),
         }
     }
 }
 
-/// The error for an answer to another question than `asked`. The answer itself is not shown: it may
-/// carry records.
+/// Returns the error for a response of the wrong type. Omits the response, which may hold records.
 pub(super) fn unexpected(asked: &str, _: &Response) -> Error {
     Error::Protocol(format!("an answer to {asked} of another kind"))
 }
@@ -113,39 +108,39 @@ fn framed(body: &[u8]) -> Result<Vec<u8>, Error> {
     Ok([&length.to_be_bytes(), body].concat())
 }
 
-/// Those who wait for an answer, in the order in which they asked.
-type Askers = Mutex<VecDeque<(u32, Asker)>>;
+/// The callers that await a response, in request order.
+type Waiters = Mutex<VecDeque<(u32, Waiter)>>;
 
-/// Carries questions and answers until one of the two ends. Who still waits then is told.
-async fn serve(stream: Box<dyn Stream>, asked: mpsc::Receiver<Question>, allowance: Allowance) {
+/// Runs until the reader or the writer ends, then fails all pending requests.
+async fn serve(stream: Box<dyn Stream>, queue: mpsc::Receiver<Pending>, allowance: Allowance) {
     let (reader, writer) = tokio::io::split(stream);
-    let askers = Askers::default();
+    let waiters = Waiters::default();
     let end = tokio::select! {
-        end = write_questions(writer, asked, &askers) => end,
-        end = read_answers(reader, &askers, &allowance) => end,
+        end = write_requests(writer, queue, &waiters) => end,
+        end = read_responses(reader, &waiters, &allowance) => end,
     };
     if let Err(error) = end {
-        let waiting = std::mem::take(&mut *askers.lock());
-        for (_, asker) in waiting {
-            // Who gave up does not want to know.
-            let _ = asker.send(Err(error.clone()));
+        let waiting = std::mem::take(&mut *waiters.lock());
+        for (_, waiter) in waiting {
+            // The caller may have given up.
+            let _ = waiter.send(Err(error.clone()));
         }
     }
 }
 
-async fn write_questions(
+async fn write_requests(
     mut writer: WriteHalf<Box<dyn Stream>>,
-    mut asked: mpsc::Receiver<Question>,
-    askers: &Askers,
+    mut queue: mpsc::Receiver<Pending>,
+    waiters: &Waiters,
 ) -> Result<(), Error> {
-    let mut together = Vec::with_capacity(UNDER_WAY);
-    while asked.recv_many(&mut together, UNDER_WAY).await > 0 {
+    let mut batch = Vec::with_capacity(QUEUE_SIZE);
+    while queue.recv_many(&mut batch, QUEUE_SIZE).await > 0 {
         let mut frames = Vec::new();
         {
-            let mut askers = askers.lock();
-            for question in together.drain(..) {
-                frames.extend_from_slice(&question.frame);
-                askers.push_back((question.correlation, question.asker));
+            let mut waiters = waiters.lock();
+            for pending in batch.drain(..) {
+                frames.extend_from_slice(&pending.frame);
+                waiters.push_back((pending.correlation, pending.waiter));
             }
         }
         writer
@@ -157,9 +152,9 @@ async fn write_questions(
     Ok(())
 }
 
-async fn read_answers(
+async fn read_responses(
     reader: ReadHalf<Box<dyn Stream>>,
-    askers: &Askers,
+    waiters: &Waiters,
     allowance: &Allowance,
 ) -> Result<(), Error> {
     let mut reader = BufReader::new(reader);
@@ -169,20 +164,17 @@ async fn read_answers(
             return Err(Error::Protocol(format!("an answer of {length} bytes")));
         }
         let memory = allowance.reserve(length).await;
-        let mut answer = vec![0; length];
+        let mut response = vec![0; length];
         reader
-            .read_exact(&mut answer)
+            .read_exact(&mut response)
             .await
             .map_err(Error::unreachable)?;
-        footprint::check(&answer, memory.bytes)?;
-        let (answer, _, correlation) = Response::from_wire(&answer).map_err(Error::protocol)?;
-        let asker = askers
-            .lock()
-            .pop_front_if(|(asked, _)| *asked == correlation);
-        let (_, asker) =
-            asker.ok_or_else(|| Error::Protocol("an answer to another request".to_owned()))?;
-        // Who gave up waiting is not there any more. The answer was read all the same, as others
-        // follow it.
-        let _ = asker.send(Ok(answer));
+        footprint::check(&response, memory.bytes)?;
+        let (response, _, correlation) = Response::from_wire(&response).map_err(Error::protocol)?;
+        let waiter = waiters.lock().pop_front_if(|(id, _)| *id == correlation);
+        let (_, waiter) =
+            waiter.ok_or_else(|| Error::Protocol("an answer to another request".to_owned()))?;
+        // The caller may have given up. Its response still had to be read to reach the next one.
+        let _ = waiter.send(Ok(response));
     }
 }

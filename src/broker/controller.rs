@@ -1,4 +1,4 @@
-//! Changes that the controller's leader takes: members, replicas, and leaders.
+//! Requests to the controller leader that change members, replicas and leaders.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use super::error::Error;
 use super::token::Token;
 
 impl Brokers {
-    /// Tells a broker who the first members of its cluster are.
+    /// Bootstraps a broker with the initial members of its cluster.
     pub async fn bootstrap(
         &self,
         address: &BrokerAddress,
@@ -23,14 +23,12 @@ impl Brokers {
                 admin::bootstrap(caller, address, token, members),
             )
             .await;
-        // What it said before the call says nothing any more, whether the call took effect or its
-        // reply was lost.
+        // The cached health is stale even after an error: only the response may have been lost.
         *self.known(address).health.lock().await = None;
         outcome
     }
 
-    /// Tells the controller's leader, at `leader`, of a broker that is to learn what the others
-    /// know.
+    /// Adds a broker as a Raft learner, through the controller leader.
     pub async fn add_learner(
         &self,
         leader: &BrokerAddress,
@@ -46,7 +44,7 @@ impl Brokers {
             .await
     }
 
-    /// Tells the controller's leader, at `leader`, who the voters are, by node id.
+    /// Sets the Raft voters, by node id, through the controller leader.
     pub async fn change_voters(
         &self,
         leader: &BrokerAddress,
@@ -62,8 +60,8 @@ impl Brokers {
             .await
     }
 
-    /// Has the controller's leader, at `leader`, hand over to the node `to`. A leader that does not
-    /// know where that is, as after a restart, is told first.
+    /// Transfers controller leadership to the node `to`. Registers that node's address first if the
+    /// leader lacks it, for example after a restart.
     pub async fn transfer_controller(
         &self,
         leader: &BrokerAddress,
@@ -71,7 +69,7 @@ impl Brokers {
         to: &str,
     ) -> Result<(), Error> {
         if self.hand_over(leader, token, to).await? == Handover::AddressUnknown {
-            self.introduce(leader, token, to).await?;
+            self.register_address(leader, token, to).await?;
             if self.hand_over(leader, token, to).await? == Handover::AddressUnknown {
                 return Err(Error::refused(format!(
                     "the controller's leader was told where {to} is, and does not know it"
@@ -96,9 +94,9 @@ impl Brokers {
             .await
     }
 
-    /// Tells the controller's leader where a voter is, as its own membership has it. Adding a
-    /// member as a learner changes nothing else.
-    async fn introduce(
+    /// Sends the leader a voter's address, taken from the leader's own membership. Adding an
+    /// existing member as a learner changes nothing else.
+    async fn register_address(
         &self,
         leader: &BrokerAddress,
         token: &Token,
@@ -137,11 +135,10 @@ impl Brokers {
         self.propose("reassign", leader, token, &command).await
     }
 
-    /// Gives a partition another leader, the node `to`, at the controller's leader.
+    /// Elects the node `to` as the leader of a partition, through the controller leader.
     ///
-    /// The request wants an epoch newer than the partition's, which no released call tells.
-    /// Milliseconds since 1970 are newer than what brokers count by themselves, and than what was
-    /// given before.
+    /// The epoch must exceed the current one, which no released API reports. Unix time in
+    /// milliseconds exceeds both the brokers' own counters and any epoch sent earlier.
     pub async fn elect_leader(
         &self,
         leader: &BrokerAddress,

@@ -11,23 +11,21 @@ use super::error::Error;
 use super::request::Request;
 use super::topic_config::{self, MIN_INSYNC_REPLICAS};
 
-/// How many topics are asked about at once: the protocol's limit is 10 000 in a list and 10 MiB in
-/// an answer.
-const TOPICS_AT_ONCE: usize = 1_000;
-/// How many partitions a cluster may have. Metadata of more do not fit into an answer of the
-/// protocol, if nodes have names.
+/// The protocol allows 10 000 entries in a list and 10 MiB in a response.
+const TOPICS_PER_REQUEST: usize = 1_000;
+/// The limit per cluster. With non-empty node ids, more do not fit into a metadata response.
 const MOST_PARTITIONS: usize = 100_000;
 
-/// What a broker says of a topic.
+/// A topic as a broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicState {
     /// Number of partitions.
     pub partitions: u32,
-    /// The least number of replicas that a partition has, where brokers replicate.
+    /// The smallest replica count of any partition, if brokers replicate.
     pub replication: Option<u32>,
-    /// The least number of replicas in sync that a partition has, where brokers replicate.
+    /// The smallest ISR size of any partition, if brokers replicate.
     pub in_sync: Option<u32>,
-    /// How many records it holds, where the broker told it.
+    /// The number of records, if the broker reports it.
     pub records: Option<u64>,
     /// Configuration, with the broker's keys.
     pub config: Arc<BTreeMap<String, String>>,
@@ -36,8 +34,7 @@ pub struct TopicState {
 /// Configurations by topic. Most topics have one of a few, and there may be thousands of topics.
 pub(super) type Configs = BTreeMap<String, Arc<BTreeMap<String, String>>>;
 
-/// The equal one among `known`, to which the value is added if there is none.
-pub(super) fn shared<T: Ord>(known: &mut BTreeSet<Arc<T>>, value: Arc<T>) -> Arc<T> {
+pub(super) fn intern<T: Ord>(known: &mut BTreeSet<Arc<T>>, value: Arc<T>) -> Arc<T> {
     if let Some(same) = known.get(&value) {
         return Arc::clone(same);
     }
@@ -45,10 +42,10 @@ pub(super) fn shared<T: Ord>(known: &mut BTreeSet<Arc<T>>, value: Arc<T>) -> Arc
     value
 }
 
-/// Asks for one topic. `None`: there is none of the name.
+/// Describes one topic. Yields `None` if it does not exist.
 pub(super) struct DescribeTopic<'a> {
     pub(super) topic: &'a str,
-    /// Whether there are replicas to ask for.
+    /// True if the brokers replicate, so that cluster metadata is available.
     pub(super) replicates: bool,
 }
 
@@ -57,9 +54,8 @@ impl Request for DescribeTopic<'_> {
     const OPERATION: &'static str = "describe_topic";
     const REPEATABLE: bool = true;
 
-    /// Topic and configuration are asked for at the same time. For an unknown topic the broker
-    /// answers with a default configuration and no error (observed on 0.0.22), so this counts only
-    /// if there is a topic.
+    /// Requests topic and configuration concurrently. The configuration is used only if the topic
+    /// exists, because the broker returns defaults for an unknown topic (observed on 0.0.22).
     async fn send(&self, connection: &Connection) -> Result<Self::Answer, Error> {
         let name = [self.topic.to_owned()];
         let (found, configs) =
@@ -102,7 +98,6 @@ impl DescribeTopic<'_> {
     }
 }
 
-/// Asks for the names of all topics.
 pub(super) struct ListTopics;
 
 impl Request for ListTopics {
@@ -118,7 +113,7 @@ impl Request for ListTopics {
     }
 }
 
-/// Asks for all topics, where brokers replicate.
+/// Describes all topics of brokers that replicate.
 pub(super) struct DescribeTopics;
 
 impl Request for DescribeTopics {
@@ -127,8 +122,7 @@ impl Request for DescribeTopics {
     const REPEATABLE: bool = true;
 
     async fn send(&self, connection: &Connection) -> Result<Self::Answer, Error> {
-        // Metadata are large. They are gone before the broker is asked again, and may let the
-        // operator wait.
+        // Drop the large metadata before the next request, which the broker may stall.
         let (names, states) = {
             let topics = metadata(connection, Vec::new()).await?;
             (
@@ -145,7 +139,6 @@ impl Request for DescribeTopics {
     }
 }
 
-/// Asks for the configurations of these topics.
 pub(super) struct DescribeConfigs(pub(super) Vec<String>);
 
 impl Request for DescribeConfigs {
@@ -158,9 +151,8 @@ impl Request for DescribeConfigs {
     }
 }
 
-/// Asks for all partitions.
 pub(super) struct DescribePartitions<'a> {
-    /// Which broker a node id is.
+    /// Maps a node id to a broker ordinal.
     pub(super) ordinal: &'a (dyn Fn(&str) -> Option<u32> + Sync),
 }
 
@@ -170,8 +162,7 @@ impl Request for DescribePartitions<'_> {
     const REPEATABLE: bool = true;
 
     async fn send(&self, connection: &Connection) -> Result<Self::Answer, Error> {
-        // Metadata are large. They are gone before the broker is asked again, and may let the
-        // operator wait.
+        // Drop the large metadata before the next request, which the broker may stall.
         let (names, mut partitions) = {
             let topics = metadata(connection, Vec::new()).await?;
             let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -208,8 +199,7 @@ fn partitions_of(topic: &TopicMetadata, ordinal: &dyn Fn(&str) -> Option<u32>) -
     let name: Arc<str> = topic.name.as_str().into();
     let broker = |node: &String| ordinal(node).unwrap_or(ELSEWHERE);
     let partition = |partition: &PartitionMetadata| {
-        // In the order that the broker has them, each once: its first that is in sync is whom it
-        // would have lead.
+        // Deduplicate in order, because the first in-sync replica is the preferred leader.
         let mut seen = BTreeSet::new();
         let replicas: Vec<&String> = partition
             .replicas
@@ -265,7 +255,7 @@ fn names_of(topics: &[TopicMetadata]) -> Vec<String> {
 
 async fn describe_configs(connection: &Connection, topics: &[String]) -> Result<Configs, Error> {
     let (mut all, mut known) = (Configs::new(), BTreeSet::new());
-    for topics in topics.chunks(TOPICS_AT_ONCE) {
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
         match connection
             .exchange(Wire::DescribeTopicConfigs {
                 topics: topics.to_vec(),
@@ -281,7 +271,7 @@ async fn describe_configs(connection: &Connection, topics: &[String]) -> Result<
                     let entries = entries.filter(|(key, value)| topic_config::is_known(key, value));
                     (
                         described.topic,
-                        shared(&mut known, Arc::new(entries.collect())),
+                        intern(&mut known, Arc::new(entries.collect())),
                     )
                 }));
             }

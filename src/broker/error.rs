@@ -1,31 +1,30 @@
 //! Errors of a broker, classified.
 //!
-//! The protocol carries errors as text only, so the class is read from how the text begins; the
-//! texts were observed on 0.0.22.
+//! Errors arrive as text only, so they are classified by prefix (observed on 0.0.22).
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use super::text::one_line;
 
-/// Why a call to a broker did not succeed.
+/// The failure of a call to a broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No connection.
     #[error("the broker cannot be reached: {0}")]
     Unreachable(String),
-    /// No answer in time. Whether the call took effect is unknown.
+    /// No response in time. The call may have taken effect.
     #[error("the broker did not answer within {0:?}")]
     Timeout(Duration),
-    /// The answer makes no sense.
+    /// The response is malformed or unexpected.
     #[error("the broker's answer makes no sense: {0}")]
     Protocol(String),
-    /// The broker refused, in its own words, as one short line.
+    /// The broker rejected the request.
     #[error("{words}")]
     Refused {
         /// The class.
         class: Class,
-        /// The broker's words.
+        /// The broker's message, as one short line.
         words: String,
     },
 }
@@ -45,8 +44,7 @@ pub enum Class {
     Other,
 }
 
-/// How the broker's messages begin, or end, by class.
-const BEGINNINGS: &[(&str, Class)] = &[
+const PREFIXES: &[(&str, Class)] = &[
     ("Topic not found", Class::NotFound),
     ("UNKNOWN_TOPIC_OR_PARTITION", Class::NotFound),
     ("UNKNOWN_TOPIC", Class::NotFound),
@@ -72,7 +70,6 @@ const BEGINNINGS: &[(&str, Class)] = &[
 ];
 
 impl Error {
-    /// The error for why there is no connection.
     #[allow(
         clippy::needless_pass_by_value,
         reason = "the signature of what maps errors"
@@ -81,7 +78,7 @@ impl Error {
         Self::Unreachable(one_line(&why.to_string()))
     }
 
-    /// The error for why an answer makes no sense. The reasons of decoders quote it.
+    /// Sanitizes the reason, because decoder errors quote the response.
     #[allow(
         clippy::needless_pass_by_value,
         reason = "the signature of what maps errors"
@@ -90,12 +87,12 @@ impl Error {
         Self::Protocol(one_line(&why.to_string()))
     }
 
-    /// The error for the broker's words.
+    /// Classifies an error message from the broker.
     pub fn refused(words: impl AsRef<str>) -> Self {
         let words = words.as_ref().trim();
-        let class = BEGINNINGS
+        let class = PREFIXES
             .iter()
-            .find(|(beginning, _)| words.starts_with(beginning))
+            .find(|(prefix, _)| words.starts_with(prefix))
             .map_or(
                 if words.ends_with("already exists") {
                     Class::AlreadyExists
@@ -110,7 +107,7 @@ impl Error {
         }
     }
 
-    /// The error for an answer that asks to wait.
+    /// Returns the error for a throttled request.
     pub fn throttled(wait: Duration, what: &str) -> Self {
         Self::Refused {
             class: Class::Overloaded,
@@ -166,7 +163,7 @@ impl Error {
         )
     }
 
-    /// Another broker leads: what it was told of the leader is of the past.
+    /// Another broker is the leader, so the cached leader is stale.
     pub const fn is_not_leader(&self) -> bool {
         matches!(
             self,
@@ -177,12 +174,12 @@ impl Error {
         )
     }
 
-    /// The broker understood and will not do it, however soon it is asked again.
+    /// The broker rejected the request, and an immediate retry would not help.
     pub const fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { class, .. } if !matches!(class, Class::NotLeader | Class::Overloaded | Class::LoggedOut))
     }
 
-    /// The broker does not let the operator do it, or do anything.
+    /// Authentication or authorization failed.
     pub const fn is_unauthorized(&self) -> bool {
         matches!(
             self,
@@ -193,7 +190,7 @@ impl Error {
         )
     }
 
-    /// The operator's login has ended, as it does after some time: nothing took effect.
+    /// The operator's session has expired, so the request had no effect.
     pub const fn is_logged_out(&self) -> bool {
         matches!(
             self,
@@ -204,9 +201,8 @@ impl Error {
         )
     }
 
-    /// The request was turned away before it could take effect. A full disk, or no answer, may have
-    /// let a part of it through; and whoever leads no more cannot say what became of an earlier
-    /// one.
+    /// The request was rejected before it could take effect. After a full disk or a timeout it may
+    /// be partly applied, and a former leader cannot know the outcome of an earlier request.
     pub const fn took_no_effect(&self) -> bool {
         use Class::{AlreadyExists, Invalid, LoggedOut, Unauthorized};
         matches!(
@@ -218,7 +214,7 @@ impl Error {
         )
     }
 
-    /// Nobody refused, or whoever asks: the connection is of no use any more.
+    /// The connection is unusable after a transport error, a protocol error or session expiry.
     pub const fn breaks_session(&self) -> bool {
         matches!(
             self,
@@ -232,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_brokers_words_are_classified() {
+    fn error_messages_are_classified() {
         for (words, category) in [
             ("Topic 'orders' already exists", "already_exists"),
             ("Topic not found: orders", "not_found"),
@@ -281,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_words_are_one_short_line() {
+    fn error_messages_are_truncated_to_one_line() {
         let words = format!(
             "Topic not found: a\nERROR forged line {}",
             "x ".repeat(1_000_000)

@@ -1,5 +1,5 @@
-//! A record written and read back, for `rivven-operator exchange`: by it the chart of a cluster
-//! tests what it installed, and people try a new cluster without a client.
+//! `rivven-operator exchange` produces a record and consumes it. The cluster chart uses it as its
+//! test, and users can try a new cluster without a client.
 
 use std::time::Duration;
 
@@ -12,14 +12,13 @@ use super::connection::{Connection, unexpected};
 use super::error::Error;
 use super::session::{Session, limited};
 
-/// How long the record may take to be there for readers.
-const READ_WITHIN: Duration = Duration::from_secs(4);
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Made for a record that nobody needs, and deleted with it.
+/// The temporary topic for the test record.
 const TOPIC: &str = "rivven-exchange";
 
-/// Writes a record and reads it back. Gives its offset. A topic and a text that are given: the
-/// topic exists, and the record stays there.
+/// Writes a record, reads it back and returns its offset. If a topic and a text are `given`, the
+/// topic must exist, and the record stays in it.
 pub async fn exchange(
     (host, port): (String, u16),
     given: Option<(String, String)>,
@@ -42,21 +41,20 @@ pub async fn exchange(
     .await?;
     let broker = &session.connection;
     if let Some((topic, text)) = given {
-        // A broker makes a topic that it does not know when it is written to, also one whose name
-        // is mistyped.
+        // Check first, because publishing would auto-create a mistyped topic.
         limited(broker.exchange(Wire::GetMetadata {
             topic: topic.clone(),
         }))
         .await?;
         return limited(write_and_read(broker, &topic, Bytes::from(text))).await;
     }
-    let made = limited(broker.exchange(Wire::CreateTopic {
+    let created = limited(broker.exchange(Wire::CreateTopic {
         name: TOPIC.to_owned(),
         partitions: Some(1),
     }))
     .await;
-    // An exchange before this one may have ended half-way.
-    if let Err(error) = made.as_ref().map(drop)
+    // An interrupted run may have left the topic behind.
+    if let Err(error) = created.as_ref().map(drop)
         && !error.is_already_exists()
     {
         return Err(error.clone());
@@ -93,7 +91,7 @@ async fn write_and_read(broker: &Connection, topic: &str, value: Bytes) -> Resul
         offset,
         max_messages: 1,
         isolation_level: None,
-        max_wait_ms: u64::try_from(READ_WITHIN.as_millis()).ok(),
+        max_wait_ms: u64::try_from(READ_TIMEOUT.as_millis()).ok(),
     };
     match broker.exchange(read).await? {
         Response::Messages { messages }

@@ -1,18 +1,18 @@
-//! How much memory an answer takes once it is decoded, found out before that.
+//! Estimates the decoded size of a response before decoding it.
 //!
-//! On the wire an empty name is one byte, and in memory 24. An answer of 10 MiB could take 250.
+//! An empty name takes 1 byte on the wire and 24 in memory, so 10 MiB could grow to 250.
 
 use super::error::Error;
 
-/// How a part of an answer stands on the wire, in the format "postcard".
+/// The postcard encoding of a response field.
 enum Shape {
-    /// A number or a flag, in groups of seven bits.
+    /// A varint or a boolean.
     Number,
-    /// Text or bytes, after their length.
+    /// Length-prefixed text or bytes.
     Text,
-    /// Something that may be missing.
+    /// An optional value.
     Maybe(&'static Self),
-    /// Any number of entries of these parts, after that number. Maps too.
+    /// A count-prefixed list or map whose entries have these fields.
     List(&'static [Self]),
 }
 
@@ -32,8 +32,8 @@ const BROKER: &[Shape] = &[Text, Text, Number, Maybe(&Text)];
 /// Number, leader, replicas, replicas in sync, whether it is offline.
 const PARTITION: &[Shape] = &[Number, Maybe(&Text), List(&[Text]), List(&[Text]), Number];
 
-/// The parts of an answer with lists in it, by the number of its kind, which the protocol promises
-/// to keep. `None`: nobody asks for it.
+/// Returns the fields of a response that contains lists, by its discriminant, which the protocol
+/// keeps stable. Returns `None` for those that the operator never requests.
 const fn parts(kind: u64) -> Option<&'static [Shape]> {
     Some(match kind {
         // Messages
@@ -58,15 +58,15 @@ const fn parts(kind: u64) -> Option<&'static [Shape]> {
     })
 }
 
-/// Fails for an answer that would take more than `most` bytes in memory, `answer` itself included.
-pub(super) fn check(answer: &[u8], most: usize) -> Result<(), Error> {
+/// Fails if the raw and the decoded response together would exceed `limit` bytes.
+pub(super) fn check(answer: &[u8], limit: usize) -> Result<(), Error> {
     let mut walk = Walk {
         rest: answer
             .get(rivven_protocol::WIRE_HEADER_SIZE..)
             .unwrap_or_default(),
-        left: most,
+        left: limit,
     };
-    walk.takes(answer.len())?;
+    walk.charge(answer.len())?;
     let kind = walk.number()?;
     let parts =
         parts(kind).ok_or_else(|| Error::Protocol(format!("an answer of the kind {kind}")))?;
@@ -82,23 +82,23 @@ impl Walk<'_> {
     fn over(&mut self, shape: &Shape) -> Result<(), Error> {
         match shape {
             Number => {
-                self.takes(size_of::<u64>())?;
+                self.charge(size_of::<u64>())?;
                 self.number().map(drop)
             }
             Text => {
-                self.takes(size_of::<String>())?;
+                self.charge(size_of::<String>())?;
                 let length = self.number()?;
                 let length = usize::try_from(length).map_err(Error::protocol)?;
-                self.takes(length)?;
-                self.rest = self.rest.get(length..).ok_or_else(cut_short)?;
+                self.charge(length)?;
+                self.rest = self.rest.get(length..).ok_or_else(truncated)?;
                 Ok(())
             }
             Maybe(inner) => match self.number()? {
-                0 => self.takes(size_of::<String>()),
+                0 => self.charge(size_of::<String>()),
                 _ => self.over(inner),
             },
             List(entry) => {
-                self.takes(size_of::<Vec<String>>())?;
+                self.charge(size_of::<Vec<String>>())?;
                 let count = self.number()?;
                 (0..count).try_for_each(|_| entry.iter().try_for_each(|part| self.over(part)))
             }
@@ -108,7 +108,7 @@ impl Walk<'_> {
     fn number(&mut self) -> Result<u64, Error> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
-            let (byte, rest) = self.rest.split_first().ok_or_else(cut_short)?;
+            let (byte, rest) = self.rest.split_first().ok_or_else(truncated)?;
             self.rest = rest;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
@@ -118,7 +118,7 @@ impl Walk<'_> {
         Err(Error::Protocol("a number that is too long".to_owned()))
     }
 
-    fn takes(&mut self, bytes: usize) -> Result<(), Error> {
+    fn charge(&mut self, bytes: usize) -> Result<(), Error> {
         let left = self.left.checked_sub(bytes);
         self.left =
             left.ok_or_else(|| Error::Protocol("it would take too much memory".to_owned()))?;
@@ -126,7 +126,7 @@ impl Walk<'_> {
     }
 }
 
-fn cut_short() -> Error {
+fn truncated() -> Error {
     Error::Protocol("an answer that is cut short".to_owned())
 }
 
@@ -141,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    /// What is left of an answer after its parts.
+    /// Returns the number of bytes left after walking all fields.
     fn rest(answer: &Response) -> usize {
         let wire = answer.to_wire(WireFormat::Postcard, 1).unwrap();
         let mut walk = Walk {

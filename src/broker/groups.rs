@@ -1,4 +1,4 @@
-//! How far consumer groups are behind.
+//! Consumer group lag.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,52 +7,51 @@ use parking_lot::Mutex;
 
 use super::admin::GroupEntry;
 use super::error::Error;
-use super::remembered::{ANSWER_COUNTS, Remembered, retry};
+use super::remembered::{Cached, RESPONSE_TTL, backoff};
 
-/// Of how many groups it is kept how far they are behind: any client can make one.
-const MOST: usize = 1000;
-/// How long the name of a group may be, in bytes, as the protocol has it.
+/// Bounds the stored lags, because any client can create a group.
+const MAX_GROUPS: usize = 1000;
+/// The protocol's limit for a group name, in bytes.
 const NAME_LIMIT: usize = rivven_protocol::MAX_NAME_LEN;
 
-/// A group and the topics of which it is asked, as members of one group may read different ones.
+/// A group and its topics, because members of one group may consume different topics.
 type Reader = (String, Vec<String>);
 
 /// The consumer groups of one broker.
 #[derive(Default)]
 pub(super) struct Groups {
-    asked: tokio::sync::Mutex<HashMap<Reader, Remembered<Option<u64>>>>,
-    /// All groups, as the last listing of topics told.
-    shown: Mutex<Arc<[(String, u64)]>>,
+    cache: tokio::sync::Mutex<HashMap<Reader, Cached<Option<u64>>>>,
+    /// The lag of each group, from the last topic listing.
+    lags: Mutex<Arc<[(String, u64)]>>,
 }
 
 impl Groups {
-    /// How many records of these topics a group has yet to read. The broker is asked when the last
-    /// answer is old.
+    /// Returns a group's lag on these topics. Calls `fetch` if the cached value is stale.
     pub(super) async fn lag<F>(
         &self,
         container_id: &str,
         group: &str,
         topics: &[String],
-        ask: impl FnOnce() -> F,
+        fetch: impl FnOnce() -> F,
     ) -> Option<u64>
     where
         F: Future<Output = Result<Option<u64>, Error>>,
     {
-        let mut asked = self.asked.lock().await;
-        asked.retain(|_, answer| answer.container_id == container_id && answer.counts());
+        let mut cache = self.cache.lock().await;
+        cache.retain(|_, answer| answer.container_id == container_id && answer.is_valid());
         let reader = (group.to_owned(), topics.to_vec());
-        if let Some(remembered) = asked.get(&reader) {
-            return remembered.answer;
+        if let Some(cached) = cache.get(&reader) {
+            return cached.answer;
         }
-        let (lag, counts_for) = ask()
+        let (lag, ttl) = fetch()
             .await
-            .map_or_else(|_| (None, retry(0)), |lag| (lag, ANSWER_COUNTS));
-        asked.insert(reader, Remembered::answer(container_id, lag, counts_for));
+            .map_or_else(|_| (None, backoff(0)), |lag| (lag, RESPONSE_TTL));
+        cache.insert(reader, Cached::answer(container_id, lag, ttl));
         lag
     }
 
-    /// Notes what a listing told, the groups first that are furthest behind.
-    pub(super) fn show(&self, groups: &[GroupEntry]) {
+    /// Records the lags from a listing, largest first.
+    pub(super) fn set_lags(&self, groups: &[GroupEntry]) {
         let groups = groups
             .iter()
             .filter(|group| group.group_id.len() <= NAME_LIMIT);
@@ -60,11 +59,11 @@ impl Groups {
             .map(|group| (group.group_id.clone(), group.total_lag))
             .collect();
         lags.sort_by(|(one, least), (other, most)| most.cmp(least).then_with(|| one.cmp(other)));
-        lags.truncate(MOST);
-        *self.shown.lock() = lags.into();
+        lags.truncate(MAX_GROUPS);
+        *self.lags.lock() = lags.into();
     }
 
-    pub(super) fn shown(&self) -> Arc<[(String, u64)]> {
-        Arc::clone(&self.shown.lock())
+    pub(super) fn lags(&self) -> Arc<[(String, u64)]> {
+        Arc::clone(&self.lags.lock())
     }
 }

@@ -1,4 +1,4 @@
-//! What a broker says of itself, and of the partitions of its cluster.
+//! The health and the partition metadata that a broker reports.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,35 +11,32 @@ use super::admin;
 use super::brokers::Brokers;
 use super::descriptions::DescribePartitions;
 use super::error::Error;
-use super::remembered::{ANSWER_COUNTS, Freshness, RECENT, Remembered, of};
+use super::remembered::{Cached, Freshness, RECENT, RESPONSE_TTL, of};
 use super::request::Ping;
 use super::text::one_line;
 use super::token::Token;
 
-/// How long a broker may say that it is not healthy and be so a moment later: while a leader is
-/// elected, all say so.
-const ELECTION: Duration = Duration::from_secs(10);
-/// How many members that are none of the cluster's are named.
-const MOST_FOREIGN: usize = 5;
+/// An unhealthy broker is down only after this time, because all are unhealthy in an election.
+const ELECTION_GRACE: Duration = Duration::from_secs(10);
+/// The maximum number of reported members that do not belong to the cluster.
+const MAX_FOREIGN: usize = 5;
 
-/// How a broker is asked.
+/// The options of a health check.
 #[derive(Clone, Copy)]
 pub struct Inquiry<'a> {
-    /// How old the answer may be.
+    /// The required freshness of the response.
     pub freshness: Freshness,
-    /// The token of the cluster that it should be in. `None`: it runs alone.
+    /// The token of the broker's cluster. `None` for a standalone broker.
     pub token: Option<&'a Token>,
-    /// Which broker of the cluster is reached at an address, if any.
+    /// Maps a member's address to its ordinal, if it belongs to the cluster.
     pub member: &'a (dyn Fn(&str) -> Option<u32> + Sync),
-    /// Its pod is not ready yet. That nobody listens there is no failure: it is asked at one pace,
-    /// as others wait for it.
+    /// The pod is not ready yet. Only timeouts increase the back-off, because others wait for it.
     pub starts: bool,
 }
 
 impl Brokers {
-    /// What the broker says of itself: health, version, the cluster it is in, and whether it
-    /// answers the client protocol. It is asked when this start of it was not asked yet, when the
-    /// answer is old, or when it gave none and the back-off is over.
+    /// Returns the broker's health, version and membership, and pings its client port. Results are
+    /// cached per container: responses until they are stale, failures until the back-off ends.
     pub async fn ask(
         &self,
         address: &BrokerAddress,
@@ -49,35 +46,32 @@ impl Brokers {
         let known = self.known(address);
         let mut slot = known.health.lock().await;
         let before = of(slot.as_ref(), container_id);
-        if let Some(remembered) =
-            before.filter(|remembered| remembered.is(self.freshness(inquiry.freshness)))
-        {
-            return remembered.answer.clone();
+        if let Some(cached) = before.filter(|cached| cached.is(self.freshness(inquiry.freshness))) {
+            return cached.answer.clone();
         }
-        let failures = before.map_or(0, |remembered| remembered.failures);
-        let unwell = before.filter(|remembered| {
-            matches!(remembered.answer, Answer::Reported { healthy: false, .. })
-        });
-        let since = unwell.map_or_else(Instant::now, |remembered| remembered.since);
-        let remembered = match self.inquire(address, container_id, inquiry).await {
+        let failures = before.map_or(0, |cached| cached.failures);
+        let unhealthy = before
+            .filter(|cached| matches!(cached.answer, Answer::Reported { healthy: false, .. }));
+        let since = unhealthy.map_or_else(Instant::now, |cached| cached.since);
+        let cached = match self.probe(address, container_id, inquiry).await {
             Ok(answer @ Answer::Reported { healthy: true, .. }) => {
-                Remembered::answer(container_id, answer, ANSWER_COUNTS)
+                Cached::answer(container_id, answer, RESPONSE_TTL)
             }
-            // A broker that answers that it is not well may be well any moment.
+            // An unhealthy broker may recover at any moment.
             Ok(mut answer) => {
                 if let Answer::Reported { down, .. } = &mut answer {
-                    *down = since.elapsed() > ELECTION;
+                    *down = since.elapsed() > ELECTION_GRACE;
                 }
-                Remembered {
+                Cached {
                     since,
-                    ..Remembered::answer(container_id, answer, RECENT)
+                    ..Cached::answer(container_id, answer, RECENT)
                 }
             }
             Err(error) => {
-                // Of a node that is gone no answer comes at all, and to wait for it takes time.
+                // Timeouts still back off: a lost node never responds, and waiting is slow.
                 let is_expected = inquiry.starts && !matches!(error, Error::Timeout(_));
                 let failures = if is_expected { 0 } else { failures };
-                Remembered::failure(
+                Cached::failure(
                     container_id,
                     Answer::Missing {
                         why: error.to_string(),
@@ -86,10 +80,10 @@ impl Brokers {
                 )
             }
         };
-        slot.insert(remembered).answer.clone()
+        slot.insert(cached).answer.clone()
     }
 
-    async fn inquire(
+    async fn probe(
         &self,
         address: &BrokerAddress,
         container_id: &str,
@@ -100,8 +94,7 @@ impl Brokers {
             caller.timed("health", admin::health(caller, address)),
             caller.timed("version", admin::version(caller, address))
         )?;
-        // The process stays alive and healthy without a client port (observed on 0.0.22): only an
-        // answer counts.
+        // The process reports healthy even without a client port (observed on 0.0.22).
         self.call(address, container_id, &Ping).await?;
         let mut healthy = health.ok;
         let membership = match inquiry.token {
@@ -111,7 +104,7 @@ impl Brokers {
                     .timed("membership", admin::membership(caller, address, token))
                     .await;
                 if nodes.as_ref().is_err_and(Error::is_unauthorized) {
-                    // Whoever asks knows where the token stands.
+                    // The caller fills this in, because it knows where the token is stored.
                     let remedy = String::new();
                     return Ok(Answer::TokenRefused { remedy });
                 }
@@ -132,8 +125,7 @@ impl Brokers {
         })
     }
 
-    /// What the broker's metadata says of all partitions. `ordinal` tells which broker a node id
-    /// is.
+    /// Returns the metadata of all partitions. `ordinal` maps a node id to a broker ordinal.
     pub async fn partitions(
         &self,
         address: &BrokerAddress,
@@ -144,13 +136,13 @@ impl Brokers {
         let known = self.known(address);
         let mut slot = known.partitions.lock().await;
         let failures = match of(slot.as_ref(), container_id) {
-            Some(remembered) if remembered.is(self.freshness(freshness)) => {
-                return remembered.answer.clone();
+            Some(cached) if cached.is(self.freshness(freshness)) => {
+                return cached.answer.clone();
             }
-            Some(remembered) => remembered.failures,
+            Some(cached) => cached.failures,
             None => 0,
         };
-        let remembered = match self
+        let cached = match self
             .call(
                 address,
                 container_id,
@@ -160,12 +152,12 @@ impl Brokers {
         {
             Ok(all) => {
                 let partitions = Partitions::Known(all.into());
-                let counts_for = if partitions.problem().is_some() {
+                let ttl = if partitions.problem().is_some() {
                     RECENT
                 } else {
-                    ANSWER_COUNTS
+                    RESPONSE_TTL
                 };
-                Remembered::answer(container_id, partitions, counts_for)
+                Cached::answer(container_id, partitions, ttl)
             }
             Err(error) => {
                 let why = error.to_string();
@@ -175,14 +167,13 @@ impl Brokers {
                 } else {
                     Partitions::Unknown { why }
                 };
-                Remembered::failure(container_id, partitions, failures)
+                Cached::failure(container_id, partitions, failures)
             }
         };
-        slot.insert(remembered).answer.clone()
+        slot.insert(cached).answer.clone()
     }
 
-    /// Why this start of the broker does not let the operator in, as long as there is no login that
-    /// it was not tried with.
+    /// Returns this container's authentication error, unless a login remains to be tried.
     pub async fn refusal(&self, address: &BrokerAddress, container_id: &str) -> Option<String> {
         let refusal = self
             .known(address)
@@ -203,7 +194,7 @@ fn membership(nodes: &[admin::Node], member: &(dyn Fn(&str) -> Option<u32> + Syn
         match member(&node.addr) {
             Some(ordinal) if node.is_voter => drop(voters.insert(ordinal)),
             Some(ordinal) => drop(learners.insert(ordinal)),
-            None if foreign.len() < MOST_FOREIGN => foreign.push(one_line(&node.addr)),
+            None if foreign.len() < MAX_FOREIGN => foreign.push(one_line(&node.addr)),
             None => {}
         }
     }
@@ -224,8 +215,8 @@ mod tests {
     use crate::broker::remembered::FIRST_RETRY;
 
     #[tokio::test(start_paused = true)]
-    async fn a_broker_that_starts_is_asked_at_one_pace_however_long_it_takes() {
-        let nobody_listens = Access::Mapped(Arc::new(|_, _| ([127, 0, 0, 1], 9).into()));
+    async fn starting_broker_is_polled_without_backoff() {
+        let closed_port = Access::Mapped(Arc::new(|_, _| ([127, 0, 0, 1], 9).into()));
         let address = BrokerAddress {
             namespace: "ns".to_owned(),
             pod: "rivven-x-0".to_owned(),
@@ -235,11 +226,11 @@ mod tests {
             tls: None,
             logins: Vec::new(),
         };
-        let asked = Arc::new(Mutex::new(0_i32));
-        let count = asked.clone();
-        // The first call that fails ends the question.
+        let calls = Arc::new(Mutex::new(0_i32));
+        let count = calls.clone();
+        // The first failed call ends the health check.
         let observer: CallObserver = Arc::new(move |_, _, _| *count.lock().unwrap() += 1);
-        let brokers = Brokers::with_resync(nobody_listens, observer, ANSWER_COUNTS);
+        let brokers = Brokers::with_resync(closed_port, observer, RESPONSE_TTL);
         for (starts, expected) in [(true, 60), (false, 7)] {
             let inquiry = Inquiry {
                 freshness: Freshness::Recent,
@@ -247,7 +238,7 @@ mod tests {
                 member: &|_| None,
                 starts,
             };
-            *asked.lock().unwrap() = 0;
+            *calls.lock().unwrap() = 0;
             for _ in 0..60 {
                 brokers
                     .ask(&address, if starts { "c-1" } else { "c-2" }, &inquiry)
@@ -255,9 +246,9 @@ mod tests {
                 tokio::time::advance(FIRST_RETRY).await;
             }
             assert!(
-                (*asked.lock().unwrap() - expected).abs() <= 1,
+                (*calls.lock().unwrap() - expected).abs() <= 1,
                 "{starts}: {}",
-                asked.lock().unwrap()
+                calls.lock().unwrap()
             );
         }
     }

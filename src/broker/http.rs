@@ -16,26 +16,22 @@ use super::caller::Caller;
 use super::error::Error;
 use super::token::Token;
 
-/// How long a call may take, with connecting.
-const LIMIT: Duration = Duration::from_secs(2);
-/// How large an answer may be, in bytes, where a call does not say otherwise.
-const SHORT: usize = 64 * 1024;
-/// How much of an answer is searched for a line, in bytes.
-const SEARCHED: usize = 8 * 1024 * 1024;
-/// How much of a line is kept, in bytes.
-const LINE: usize = 4096;
+/// The default timeout of a call, including connecting.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_MAX_BYTES: usize = 64 * 1024;
+const MAX_SCAN_BYTES: usize = 8 * 1024 * 1024;
+const MAX_LINE_BYTES: usize = 4096;
 
-/// One call.
 pub(super) struct Call<'a> {
     method: Method,
     path: &'static str,
     token: Option<&'a Token>,
     body: Bytes,
     limit: Duration,
-    most: usize,
+    max_bytes: usize,
 }
 
-/// The answer to a call.
+/// An HTTP response.
 pub(super) struct Answer {
     path: &'static str,
     pub(super) status: StatusCode,
@@ -50,8 +46,8 @@ impl<'a> Call<'a> {
             path,
             token: None,
             body: Bytes::new(),
-            limit: LIMIT,
-            most: SHORT,
+            limit: TIMEOUT,
+            max_bytes: DEFAULT_MAX_BYTES,
         }
     }
 
@@ -64,7 +60,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// As somebody who may administer the cluster.
+    /// Authenticates with the admin token.
     pub(super) fn with(self, token: &'a Token) -> Self {
         Self {
             token: Some(token),
@@ -72,14 +68,14 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Which may take so long.
+    /// Sets the timeout.
     pub(super) fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
-    /// Whose answer may have so many bytes.
-    pub(super) fn at_most(self, most: usize) -> Self {
-        Self { most, ..self }
+    /// Limits the size of the response.
+    pub(super) fn at_most(self, max_bytes: usize) -> Self {
+        Self { max_bytes, ..self }
     }
 
     pub(super) async fn to(
@@ -87,10 +83,10 @@ impl<'a> Call<'a> {
         caller: &Caller,
         address: &BrokerAddress,
     ) -> Result<Answer, Error> {
-        let (path, most) = (self.path, self.most);
+        let (path, max_bytes) = (self.path, self.max_bytes);
         self.read(caller, address, |response| async move {
             let status = response.status();
-            let told = response
+            let size = response
                 .body()
                 .size_hint()
                 .upper()
@@ -98,9 +94,11 @@ impl<'a> Call<'a> {
             let memory = caller
                 .budget
                 .of(&address.namespace)
-                .reserve(told.unwrap_or(most).min(most))
+                .reserve(size.unwrap_or(max_bytes).min(max_bytes))
                 .await;
-            let body = Limited::new(response.into_body(), most).collect().await;
+            let body = Limited::new(response.into_body(), max_bytes)
+                .collect()
+                .await;
             let body = body
                 .map_err(|error| Error::protocol(format!("{path}: {error}")))?
                 .to_bytes();
@@ -114,15 +112,15 @@ impl<'a> Call<'a> {
         .await
     }
 
-    /// The first line of the answer that begins so. No more is read, and no other line is kept.
+    /// Returns the first response line that starts with `prefix`. Stops there and keeps no other.
     pub(super) async fn line(
         self,
         caller: &Caller,
         address: &BrokerAddress,
-        beginning: &str,
+        prefix: &str,
     ) -> Result<Option<String>, Error> {
         self.read(caller, address, |response| async move {
-            let mut body = Limited::new(response.into_body(), SEARCHED);
+            let mut body = Limited::new(response.into_body(), MAX_SCAN_BYTES);
             let mut line = Vec::new();
             while let Some(frame) = body.frame().await {
                 let data = frame
@@ -131,15 +129,15 @@ impl<'a> Call<'a> {
                     .unwrap_or_default();
                 for byte in data {
                     if byte != b'\n' {
-                        line.extend((line.len() < LINE).then_some(byte));
-                    } else if line.starts_with(beginning.as_bytes()) {
+                        line.extend((line.len() < MAX_LINE_BYTES).then_some(byte));
+                    } else if line.starts_with(prefix.as_bytes()) {
                         return Ok(Some(String::from_utf8_lossy(&line).into_owned()));
                     } else {
                         line.clear();
                     }
                 }
             }
-            let found = line.starts_with(beginning.as_bytes());
+            let found = line.starts_with(prefix.as_bytes());
             Ok(found.then(|| String::from_utf8_lossy(&line).into_owned()))
         })
         .await
@@ -171,8 +169,7 @@ impl<'a> Call<'a> {
                 )
                 .await
             };
-            // The connection is driven here and not in a task of its own, so that nothing outlives
-            // the call.
+            // Drive the connection here instead of spawning it, so that nothing outlives the call.
             tokio::pin!(answer);
             tokio::pin!(connection);
             tokio::select! {
@@ -183,7 +180,7 @@ impl<'a> Call<'a> {
                 },
             }
         };
-        // On the heap, as many brokers are asked at once.
+        // Boxed, because many brokers are called concurrently.
         tokio::time::timeout(limit, Box::pin(answer))
             .await
             .unwrap_or(Err(Error::Timeout(limit)))
@@ -204,13 +201,13 @@ impl<'a> Call<'a> {
 }
 
 impl Answer {
-    /// The answer as JSON, whatever its status.
+    /// Parses the body as JSON, regardless of the status.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body)
             .map_err(|error| Error::protocol(format!("{}: {error}", self.path)))
     }
 
-    /// The answer, if the call succeeded.
+    /// Fails unless the status is 200.
     pub(super) fn success(self) -> Result<Self, Error> {
         if self.status == StatusCode::OK {
             return Ok(self);
@@ -219,7 +216,7 @@ impl Answer {
     }
 }
 
-/// The body of a refusal. `/bootstrap` calls the reason a message (read in the source of 0.0.22).
+/// An error body. `/bootstrap` names the field `message` (read in the source of 0.0.22).
 #[derive(Deserialize)]
 struct Cause {
     #[serde(alias = "message")]
@@ -249,8 +246,7 @@ pub(super) mod tests {
     use super::*;
     use crate::broker::access::Access;
 
-    /// Somebody who answers every call so, says that the answer has `length` bytes, and closes no
-    /// connection.
+    /// Starts a server that always sends this response, claims `length` bytes and never closes.
     pub(in crate::broker) async fn answering(
         status: u16,
         length: usize,
@@ -287,7 +283,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_too_long_is_not_kept() {
+    async fn oversized_response_is_rejected() {
         let (caller, address) = answering(200, 1_000_000, &"x".repeat(1_000_000)).await;
         let outcome = Call::get("/health").to(&caller, &address).await;
         assert!(
@@ -307,8 +303,8 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn the_reason_of_a_refusal_is_told_wherever_it_stands() {
-        for (body, told) in [
+    async fn error_reason_is_read_from_body_or_status() {
+        for (body, expected) in [
             (r#"{"error":"Not leader","code":307}"#, "Not leader"),
             (
                 r#"{"success":false,"message":"Bootstrap failed: no","leader_id":null}"#,
@@ -321,7 +317,7 @@ pub(super) mod tests {
                 .to(&caller, &address)
                 .await
                 .unwrap();
-            assert_eq!(answer.success().err().unwrap().to_string(), told);
+            assert_eq!(answer.success().err().unwrap().to_string(), expected);
         }
     }
 }

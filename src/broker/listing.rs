@@ -1,5 +1,4 @@
-//! The topics of a cluster as its broker listed them: once for all who ask, and by itself only one
-//! that is new or changed.
+//! The shared topic listing of a cluster. Only new or changed topics are described individually.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,24 +8,23 @@ use rivven_fsm::cluster::canary;
 use rivven_fsm::retention::Millis;
 use tokio::time::Instant;
 
-use super::descriptions::{TopicState, shared};
+use super::descriptions::{TopicState, intern};
 
-/// A topic in a listing. `None`: it is there, and nothing more is known of it.
+/// A listed topic. `None` means that it exists but its state is unknown.
 type Entry = Option<Arc<TopicState>>;
 
-/// What a broker listed, and what was learned since. Its entries are as old as the listing, but for
-/// those that the operator changed: they are taken out, and asked for again.
+/// A cached topic listing. Entries that the operator changes are invalidated and fetched again.
 #[derive(Debug, Default)]
 pub struct Listing {
     content: Mutex<Content>,
-    /// What time it was to the broker, and when it said so.
+    /// The broker's time, and the instant at which it was received.
     clock: Option<(Millis, Instant)>,
 }
 
 #[derive(Debug, Default)]
 struct Content {
     topics: BTreeMap<String, Entry>,
-    /// Those that topics have.
+    /// The interned topic configurations.
     configs: BTreeSet<Arc<BTreeMap<String, String>>>,
 }
 
@@ -40,25 +38,24 @@ impl Listing {
                 .into_iter()
                 .filter(|(name, _)| !canary::is_reserved(name))
             {
-                let entry = state.map(|state| content.shared(state));
+                let entry = state.map(|state| content.intern(state));
                 content.topics.insert(name, entry);
             }
         }
         listing
     }
 
-    /// The same, with the time that the broker told, and when it did.
     pub(super) fn with_clock(self, clock: Option<(Millis, Instant)>) -> Self {
         Self { clock, ..self }
     }
 
-    /// What time it is to the broker, where it told. It is a little later.
+    /// Returns a close lower bound of the broker's current time, if it reported its clock.
     pub fn now(&self) -> Option<Millis> {
-        let (told, at) = self.clock?;
-        told.checked_add(Millis::try_from(at.elapsed().as_millis()).ok()?)
+        let (time, at) = self.clock?;
+        time.checked_add(Millis::try_from(at.elapsed().as_millis()).ok()?)
     }
 
-    /// Whether a topic of this name is there.
+    /// Returns true if the topic is listed.
     pub fn contains(&self, topic: &str) -> bool {
         self.content.lock().topics.contains_key(topic)
     }
@@ -68,15 +65,15 @@ impl Listing {
         self.content.lock().topics.keys().cloned().collect()
     }
 
-    /// What is known of a topic.
+    /// Returns the cached state of a topic.
     pub fn state(&self, topic: &str) -> Entry {
         self.content.lock().topics.get(topic).cloned().flatten()
     }
 
-    /// A topic was asked for by itself.
-    pub(super) fn learn(&self, topic: &str, state: Option<TopicState>) -> Entry {
+    /// Records the result of describing a single topic.
+    pub(super) fn update(&self, topic: &str, state: Option<TopicState>) -> Entry {
         let mut content = self.content.lock();
-        let entry = state.map(|state| content.shared(state));
+        let entry = state.map(|state| content.intern(state));
         match &entry {
             Some(_) => drop(content.topics.insert(topic.to_owned(), entry.clone())),
             None => drop(content.topics.remove(topic)),
@@ -84,12 +81,12 @@ impl Listing {
         entry
     }
 
-    /// A topic was made: it is there, and how it is must be asked.
-    pub(super) fn made(&self, topic: &str) {
+    /// Records that a topic exists, with unknown state.
+    pub(super) fn created(&self, topic: &str) {
         self.content.lock().topics.insert(topic.to_owned(), None);
     }
 
-    /// A topic was changed, or may have been: what was known of it does not count.
+    /// Invalidates the state of a topic that may have changed.
     pub(super) fn changed(&self, topic: &str) {
         if let Some(entry) = self.content.lock().topics.get_mut(topic) {
             *entry = None;
@@ -98,8 +95,8 @@ impl Listing {
 }
 
 impl Content {
-    fn shared(&mut self, mut state: TopicState) -> Arc<TopicState> {
-        state.config = shared(&mut self.configs, state.config);
+    fn intern(&mut self, mut state: TopicState) -> Arc<TopicState> {
+        state.config = intern(&mut self.configs, state.config);
         Arc::new(state)
     }
 }
@@ -123,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_is_there_and_not_known() {
+    fn changed_topic_stays_listed_without_state() {
         let listing = Listing::of([("a".to_owned(), Some(state("1"))), ("b".to_owned(), None)]);
         assert!(
             listing.state("a").is_some() && listing.state("b").is_none() && listing.contains("b")
@@ -131,9 +128,9 @@ mod tests {
         listing.changed("a");
         listing.changed("c");
         assert!(listing.contains("a") && listing.state("a").is_none() && !listing.contains("c"));
-        listing.made("c");
+        listing.created("c");
         assert_eq!(listing.names().len(), 3);
-        assert!(listing.learn("a", None).is_none());
+        assert!(listing.update("a", None).is_none());
         assert!(!listing.contains("a"));
     }
 
@@ -143,7 +140,7 @@ mod tests {
             ("a".to_owned(), Some(state("1"))),
             ("b".to_owned(), Some(state("1"))),
         ]);
-        let c = listing.learn("c", Some(state("1"))).unwrap();
+        let c = listing.update("c", Some(state("1"))).unwrap();
         assert!(Arc::ptr_eq(&c.config, &listing.state("a").unwrap().config));
         assert!(Arc::ptr_eq(&c.config, &listing.state("b").unwrap().config));
     }

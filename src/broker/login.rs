@@ -1,5 +1,4 @@
-//! Logging in to brokers by SCRAM-SHA-256 (RFC 5802, RFC 7677): both sides prove that they know the
-//! password, and neither says it.
+//! SCRAM-SHA-256 (RFC 5802, RFC 7677): mutual authentication without sending the password.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,26 +19,26 @@ use super::connection::{Connection, unexpected};
 use super::error::{Class, Error};
 use super::text::one_line;
 
-/// How many rounds of key derivation a broker may ask for. With fewer, a password could be guessed
-/// from what is sent (RFC 7677). The most take half a second of a processor.
+/// The accepted PBKDF2 iteration counts. With fewer, the password could be guessed from the
+/// exchange (RFC 7677). The maximum takes half a second of CPU time.
 const ROUNDS: RangeInclusive<u32> = 4_096..=2_000_000;
-/// How long a broker that refused a login is not tried with it again. The released source locks a
-/// user out for as long after five refusals.
-const REFUSED_FOR: Duration = Duration::from_mins(5);
+/// The delay before a rejected login is retried on the same container. The released source locks a
+/// user out for this long after five failures.
+const LOCKOUT: Duration = Duration::from_mins(5);
 
-/// What is derived from a password.
+/// SCRAM's salted password.
 type Key = [u8; 32];
 
-/// Who the operator is to the brokers of a cluster. The password is never shown.
+/// The operator's credentials for the brokers of a cluster. The password is never printed.
 #[derive(Clone)]
-pub struct Login(Arc<Known>);
+pub struct Login(Arc<Inner>);
 
-struct Known {
+struct Inner {
     username: String,
     password: String,
     /// Salt, rounds, and the key that was derived from the password with them.
     derived: Mutex<Option<(Vec<u8>, u32, Key)>>,
-    /// Which starts of brokers refused it, when, and how.
+    /// The time and error of the last rejection, by container id.
     refusals: Mutex<HashMap<String, (Instant, Error)>>,
 }
 
@@ -47,7 +46,7 @@ impl Login {
     /// A user and the password.
     pub fn new(username: impl Into<String>, password: impl Into<String>) -> Self {
         let (username, password) = (username.into(), password.into());
-        Self(Arc::new(Known {
+        Self(Arc::new(Inner {
             username,
             password,
             derived: Mutex::default(),
@@ -65,18 +64,17 @@ impl Login {
         self.0.username.len() + self.0.password.len()
     }
 
-    /// Why it is of no use to try it at this start of a broker.
+    /// Returns the error if this container rejected the login within [`LOCKOUT`].
     pub(super) fn refusal(&self, container_id: &str) -> Option<Error> {
         self.0
             .refusals
             .lock()
             .get(container_id)
-            .filter(|(at, _)| at.elapsed() < REFUSED_FOR)
+            .filter(|(at, _)| at.elapsed() < LOCKOUT)
             .map(|(_, refusal)| refusal.clone())
     }
 
-    /// Logs in at this start of a broker. No `Handshake` may follow: the published source answers
-    /// it with an error (read in the source of 0.0.22).
+    /// Logs in. No `Handshake` may follow: the broker rejects it (read in the source of 0.0.22).
     pub(super) async fn log_in(
         &self,
         connection: &Connection,
@@ -88,7 +86,7 @@ impl Login {
         let outcome = self.prove(connection, container_id).await;
         match &outcome {
             Ok(()) => drop(self.0.refusals.lock().remove(container_id)),
-            Err(error) if !error.breaks_session() => self.note(container_id, error.clone()),
+            Err(error) if !error.breaks_session() => self.record(container_id, error.clone()),
             Err(_) => {}
         }
         outcome
@@ -111,12 +109,12 @@ impl Login {
             }
             other => return Err(unexpected("login", &other)),
         };
-        let (nonce, salt, rounds) = read(&challenge, &nonce)?;
+        let (nonce, salt, rounds) = parse_challenge(&challenge, &nonce)?;
         let key = self.key(salt, rounds, connection).await?;
         let last = format!("c=biws,r={nonce}");
-        let said = format!("{first},{challenge},{last}");
+        let auth = format!("{first},{challenge},{last}");
         let client = hmac(&key, b"Client Key")?.finalize().into_bytes();
-        let signature = hmac(&Sha256::digest(client), said.as_bytes())?
+        let signature = hmac(&Sha256::digest(client), auth.as_bytes())?
             .finalize()
             .into_bytes();
         let proof: Vec<u8> = client
@@ -124,9 +122,8 @@ impl Login {
             .zip(signature)
             .map(|(key, signature)| key ^ signature)
             .collect();
-        // Noted before the proof is sent: the broker counts refusals, and the answer with one may
-        // be lost.
-        self.note(container_id, refused("it did not answer"));
+        // Record a failure first: the broker counts rejections, and its response may be lost.
+        self.record(container_id, refused("it did not answer"));
         let proof = Request::ScramClientFinal {
             message: format!("{last},p={}", BASE64.encode(proof)).into(),
         };
@@ -144,25 +141,23 @@ impl Login {
             .and_then(|proof| BASE64.decode(proof).ok())
             .unwrap_or_default();
         let server = hmac(&key, b"Server Key")?.finalize().into_bytes();
-        hmac(&server, said.as_bytes())?.verify_slice(&proof).map_err(|_| {
+        hmac(&server, auth.as_bytes())?.verify_slice(&proof).map_err(|_| {
             refused("it does not prove that it knows the password itself, so it may be another than it seems")
         })
     }
 
-    /// The key for this salt. The brokers of a cluster have the same users, so one derivation does
-    /// for all of them.
+    /// Derives the key for this salt. One is cached, because a cluster's brokers share their users.
     async fn key(&self, salt: Vec<u8>, rounds: u32, connection: &Connection) -> Result<Key, Error> {
-        let turn = connection.allowance.derive_key().await;
+        let permit = connection.allowance.derive_key().await;
         if let Some((known_salt, known_rounds, key)) = &*self.0.derived.lock()
             && (known_salt, *known_rounds) == (&salt, rounds)
         {
             return Ok(*key);
         }
         let login = self.clone();
-        // Not on the threads that serve everybody. A derivation goes on when nobody waits for it
-        // any more, and keeps its turn.
+        // Off the async threads. The task holds the permit, because it outlives a cancelled caller.
         let derivation = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             let mut key = Key::default();
             pbkdf2_hmac::<Sha256>(login.0.password.as_bytes(), &salt, rounds, &mut key);
             *login.0.derived.lock() = Some((salt, rounds, key));
@@ -171,9 +166,9 @@ impl Login {
         derivation.await.map_err(Error::protocol)
     }
 
-    fn note(&self, container_id: &str, refusal: Error) {
+    fn record(&self, container_id: &str, refusal: Error) {
         let mut refusals = self.0.refusals.lock();
-        refusals.retain(|_, (at, _)| at.elapsed() < REFUSED_FOR);
+        refusals.retain(|_, (at, _)| at.elapsed() < LOCKOUT);
         refusals.insert(container_id.to_owned(), (Instant::now(), refusal));
     }
 }
@@ -191,7 +186,7 @@ impl fmt::Debug for Login {
 }
 
 /// Nonce, salt and rounds of a challenge.
-fn read(challenge: &str, nonce: &str) -> Result<(String, Vec<u8>, u32), Error> {
+fn parse_challenge(challenge: &str, nonce: &str) -> Result<(String, Vec<u8>, u32), Error> {
     let value = |key: &str| challenge.split(',').find_map(|part| part.strip_prefix(key));
     let (Some(whole), Some(salt), Some(rounds)) = (
         value("r=").filter(|whole| whole.len() > nonce.len() && whole.starts_with(nonce)),

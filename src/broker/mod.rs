@@ -1,21 +1,19 @@
-//! The client for brokers: how one is reached, what its version can do, what it says, and what may
-//! be asked of it.
+//! The broker client: connections, capabilities by version, requests and cached responses.
 //!
-//! Anybody who may create a `RivvenCluster` chooses what runs as its brokers, so nothing that a
-//! broker answers is trusted: it has a budget, and what goes on into a status, an Event or the log
-//! is one short line.
+//! Anybody who may create a `RivvenCluster` chooses what runs as its brokers, so responses are not
+//! trusted: they have a memory budget, and text for a status, Event or log is cut to one line.
 //!
 //! From the bottom up, each imports only from those before it:
 //!
-//! | Files | What |
+//! | Files | Purpose |
 //! |---|---|
-//! | `text`, `secrets`, `error`, `token`, `pem`, `tls` | what is said, believed and kept secret |
-//! | `budget`, `footprint`, `stream`, `connection`, `login` | one connection of the client protocol |
-//! | `access`, `request`, `descriptions`, `topic_changes`, `record_requests`, `canary_requests` | where a broker is, and what it can be asked |
+//! | `text`, `secrets`, `error`, `token`, `pem`, `tls` | errors, redaction and credentials |
+//! | `budget`, `footprint`, `stream`, `connection`, `login` | one client connection |
+//! | `access`, `request`, `descriptions`, `topic_changes`, `*_requests` | addresses and requests |
 //! | `session`, `caller`, `sessions` | calls over the client protocol |
 //! | `worker`, `http`, `admin` | calls over HTTP |
-//! | `remembered`, `listing`, `groups`, `brokers` | all brokers, and what each answered last |
-//! | `health`, `topics`, `retention`, `controller`, `canary` | what the operator does with them |
+//! | `remembered`, `listing`, `groups`, `brokers` | cached responses |
+//! | `health`, `topics`, `retention`, `sizes`, `controller`, `canary` | operations on brokers |
 
 mod access;
 mod admin;

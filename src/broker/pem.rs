@@ -1,7 +1,6 @@
-//! Certificates and keys in the shapes in which people save them.
+//! Parses PEM certificates and keys, and diagnoses common formatting mistakes.
 //!
-//! What cannot be read is told in words of our own: those of the PEM reader show the line that it
-//! cannot read, which may be a whole key.
+//! The PEM parser's errors are replaced, because they quote a line that may be a whole key.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
@@ -9,14 +8,14 @@ use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// How PEM begins when it is Base64 itself.
+/// The prefix of PEM that was Base64-encoded again.
 const ENCODED_TWICE: &[u8] = b"LS0tLS1CRUdJTi";
-/// How long a line is, as others write it.
+/// The conventional PEM line length.
 const LINE: usize = 64;
 
 /// The certificates in a file that brokers read as it is.
 pub(super) fn certificates(file: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    // With this mark the first certificate is not found, and the next one would be taken for it.
+    // After a byte-order mark, the parser would skip the first certificate and use the next.
     if pem.starts_with(BYTE_ORDER_MARK) {
         return Err(unreadable(file, pem, "certificate", &Error::NoItemsFound));
     }
@@ -31,7 +30,7 @@ pub(super) fn certificates(file: &str, pem: &[u8]) -> Result<Vec<CertificateDer<
     all.map_err(|error| unreadable(file, pem, "certificate", &error))
 }
 
-/// The certificates in a file that brokers are given as [`text`] writes it.
+/// Parses CA certificates. A byte-order mark is allowed: brokers get the output of [`text`].
 pub(super) fn authorities(file: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     certificates(file, pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem))
 }
@@ -46,7 +45,7 @@ pub(super) fn private_key(file: &str, pem: &[u8]) -> Result<PrivateKeyDer<'stati
     key.map_err(|error| unreadable(file, pem, "private key", &error))
 }
 
-/// The certificates as PEM, and nothing of what stood beside them in their file.
+/// Encodes the certificates as PEM, without any other content of their file.
 pub(super) fn text(certificates: &[CertificateDer<'_>]) -> String {
     let mut pem = String::new();
     for certificate in certificates {
@@ -61,12 +60,12 @@ pub(super) fn text(certificates: &[CertificateDer<'_>]) -> String {
 }
 
 fn unreadable(file: &str, pem: &[u8], wanted: &str, error: &Error) -> String {
-    let why = shape(pem).map_or_else(|| damage(error, wanted), str::to_owned);
+    let why = diagnose(pem).map_or_else(|| damage(error, wanted), str::to_owned);
     format!("{file} {why}")
 }
 
-/// What is unusual about a file that cannot be read.
-fn shape(pem: &[u8]) -> Option<&'static str> {
+/// Returns the likely reason that a file cannot be parsed.
+fn diagnose(pem: &[u8]) -> Option<&'static str> {
     let contains = |part: &[u8]| pem.windows(part.len()).any(|window| window == part);
     let joins_lines = |line: &[u8]| line.starts_with(b"-----BEGIN ") && line.len() > LINE;
     let shapes = [
@@ -123,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_with_a_file_is_told_and_nothing_that_stands_in_it() {
+    fn pem_errors_name_the_problem_without_leaking_content() {
         let key = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n";
         assert!(private_key("tls.key", key.as_bytes()).is_ok());
         let utf_16: Vec<u8> = format!("\u{feff}{key}")

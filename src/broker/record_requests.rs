@@ -1,5 +1,4 @@
-//! Requests about records: which there are, how old they are, how far groups have read, and their
-//! deletion.
+//! Requests for offset bounds, record timestamps, consumer lag and record deletion.
 
 use rivven_fsm::retention::{Aged, Dated, Millis};
 use rivven_protocol::{Request as Wire, Response};
@@ -8,11 +7,10 @@ use super::connection::{Connection, unexpected};
 use super::error::Error;
 use super::request::Request;
 
-/// How many records before a time are read as proof that all before it is older. The broker keeps
-/// marks of transactions among them to itself, so that one may be too few.
+/// The number of records read before a cutoff to verify that they are older. One may be too few,
+/// because the broker hides transaction markers.
 const PROOF: u32 = 4;
 
-/// Asks whether a topic is empty.
 pub(super) struct IsEmpty<'a> {
     pub(super) topic: &'a str,
     pub(super) partitions: u32,
@@ -31,8 +29,7 @@ impl Request for IsEmpty<'_> {
     }
 }
 
-/// Asks for how many records a group has yet to read in these topics. `None`: it never committed an
-/// offset there.
+/// Requests a group's lag on these topics. Yields `None` if it has committed no offset there.
 pub(super) struct GroupLag<'a> {
     pub(super) group: &'a str,
     pub(super) topics: &'a [String],
@@ -43,8 +40,7 @@ impl Request for GroupLag<'_> {
     const OPERATION: &'static str = "group_lag";
     const REPEATABLE: bool = true;
 
-    /// By the offsets that the group committed: of a partition without one nobody knows where
-    /// reading began.
+    /// Skips partitions without a committed offset, because their start position is unknown.
     async fn send(&self, connection: &Connection) -> Result<Option<u64>, Error> {
         let described = connection
             .exchange(Wire::DescribeGroup {
@@ -73,7 +69,7 @@ impl Request for GroupLag<'_> {
     }
 }
 
-/// Asks which records of a partition are from before a time.
+/// Finds the records of a partition that are older than `before`.
 pub(super) struct FindOldRecords<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: u32,
@@ -85,9 +81,8 @@ impl Request for FindOldRecords<'_> {
     const OPERATION: &'static str = "find_old_records";
     const REPEATABLE: bool = true;
 
-    /// The first record is asked for first: to find the first from a time on, the broker reads
-    /// whole files, and what is published to the partition waits meanwhile (read in the source of
-    /// 0.0.22).
+    /// Checks the oldest record first, because a lookup by timestamp reads whole files and blocks
+    /// publishing to the partition (read in the source of 0.0.22).
     async fn send(&self, connection: &Connection) -> Result<Aged, Error> {
         let Self {
             topic,
@@ -107,12 +102,12 @@ impl Request for FindOldRecords<'_> {
         if aged.oldest.is_some_and(|oldest| oldest.at >= before) {
             return Ok(aged);
         }
-        let asked = Wire::GetOffsetForTimestamp {
+        let request = Wire::GetOffsetForTimestamp {
             topic: topic.to_owned(),
             partition,
             timestamp_ms: before,
         };
-        aged.cut = match connection.exchange(asked).await? {
+        aged.cut = match connection.exchange(request).await? {
             Response::OffsetForTimestamp { offset } => offset,
             other => return Err(unexpected("offset_for_timestamp", &other)),
         };
@@ -130,14 +125,14 @@ impl Request for FindOldRecords<'_> {
 }
 
 impl FindOldRecords<'_> {
-    /// The offsets and dates of records, from an offset on. What is in them is dropped unseen.
+    /// Returns the offsets and timestamps of records from `offset` on, and discards the payloads.
     async fn dates(
         &self,
         connection: &Connection,
         offset: u64,
         count: u32,
     ) -> Result<Vec<Dated>, Error> {
-        let asked = Wire::Consume {
+        let request = Wire::Consume {
             topic: self.topic.to_owned(),
             partition: self.partition,
             offset,
@@ -145,7 +140,7 @@ impl FindOldRecords<'_> {
             isolation_level: None,
             max_wait_ms: None,
         };
-        match connection.exchange(asked).await? {
+        match connection.exchange(request).await? {
             Response::Messages { messages } => Ok(messages
                 .iter()
                 .map(|record| Dated {
@@ -170,12 +165,12 @@ impl Request for DeleteRecords<'_> {
     const REPEATABLE: bool = true;
 
     async fn send(&self, connection: &Connection) -> Result<(), Error> {
-        let asked = Wire::DeleteRecords {
+        let request = Wire::DeleteRecords {
             topic: self.topic.to_owned(),
             partition_offsets: self.offsets.to_vec(),
         };
-        match connection.exchange(asked).await? {
-            // Each partition is answered for by itself.
+        match connection.exchange(request).await? {
+            // Each partition has its own result.
             Response::RecordsDeleted { results, .. } => {
                 match results.into_iter().find_map(|result| result.error) {
                     Some(words) => Err(Error::refused(words)),
@@ -187,7 +182,7 @@ impl Request for DeleteRecords<'_> {
     }
 }
 
-/// The first offset that can be read, and the next to come.
+/// Returns the log start offset and the log end offset.
 async fn bounds(connection: &Connection, topic: &str, partition: u32) -> Result<(u64, u64), Error> {
     match connection
         .exchange(Wire::GetOffsetBounds {

@@ -1,91 +1,86 @@
-//! Answers that are remembered, and how long each counts.
+//! Cached responses and their expiry.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long an answer counts. Readiness is the kubelet's to watch and reaches the operator through
-/// the pod; the broker itself is asked once after each start, and then this seldom, to notice one
-/// that is up and no longer well.
-pub(super) const ANSWER_COUNTS: Duration = Duration::from_mins(5);
-/// How long an answer counts while something is going on: formation and restarts depend on it.
+/// The kubelet watches readiness and reports it through the pod. The broker itself is queried once
+/// after each start and then at this interval, to detect one that is running but unhealthy.
+pub(super) const RESPONSE_TTL: Duration = Duration::from_mins(5);
+/// The TTL while the cluster is changing, because formation and restarts wait for responses.
 pub(super) const RECENT: Duration = Duration::from_millis(400);
-/// How soon a broker that did not answer is asked again, doubling up to the limit.
+/// The initial back-off after a failed request. It doubles up to the limit.
 pub(super) const FIRST_RETRY: Duration = Duration::from_millis(500);
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
 
-/// How old an answer may be.
+/// The acceptable age of a cached response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Freshness {
-    /// Nothing is going on that could change it, so an older one will do, as long as it told of no
-    /// trouble.
+    /// The cluster is stable, so an older response suffices unless it reported a problem.
     Settled,
-    /// Something is going on.
+    /// The cluster is changing, so the response must be recent.
     Recent,
-    /// It must have been asked for now: a verdict stands on it.
+    /// A decision depends on the response, so it must be fetched now.
     Now,
 }
 
-/// What one start of a broker answered.
-pub(super) struct Remembered<T> {
+/// A cached response of one broker container.
+pub(super) struct Cached<T> {
     pub(super) container_id: String,
     pub(super) answer: T,
     pub(super) at: Instant,
-    /// When the trouble began that it tells of, if it does.
+    /// The start of the reported problem, if there is one.
     pub(super) since: Instant,
-    pub(super) counts_for: Duration,
-    /// How often in a row the broker did not answer.
+    pub(super) ttl: Duration,
+    /// The number of consecutive failed requests.
     pub(super) failures: u32,
 }
 
-impl<T> Remembered<T> {
-    pub(super) fn answer(container_id: &str, answer: T, counts_for: Duration) -> Self {
+impl<T> Cached<T> {
+    pub(super) fn answer(container_id: &str, answer: T, ttl: Duration) -> Self {
         let now = Instant::now();
         Self {
             container_id: container_id.to_owned(),
             answer,
             at: now,
             since: now,
-            counts_for,
+            ttl,
             failures: 0,
         }
     }
 
-    /// What stands for an answer that did not come, after so many failures before.
+    /// Caches a placeholder for a failed request that follows `failures` earlier ones.
     pub(super) fn failure(container_id: &str, answer: T, failures: u32) -> Self {
         Self {
             failures: failures + 1,
-            ..Self::answer(container_id, answer, retry(failures))
+            ..Self::answer(container_id, answer, backoff(failures))
         }
     }
 
-    /// Whether it still counts, whatever is going on.
-    pub(super) fn counts(&self) -> bool {
-        self.at.elapsed() < self.counts_for
+    pub(super) fn is_valid(&self) -> bool {
+        self.at.elapsed() < self.ttl
     }
 
-    /// Whether it is as fresh as asked. What failed is not tried again before its back-off is over,
-    /// whatever goes on.
+    /// Returns true if the entry is fresh enough. A failure always is, until its back-off ends.
     pub(super) fn is(&self, freshness: Freshness) -> bool {
         let is_fresh = match freshness {
             Freshness::Settled => true,
             Freshness::Recent => self.at.elapsed() < RECENT,
             Freshness::Now => false,
         };
-        self.counts() && (is_fresh || self.failures > 0)
+        self.is_valid() && (is_fresh || self.failures > 0)
     }
 }
 
-/// What this start of the broker answered before, if anything.
+/// Returns the entry if it belongs to this container.
 pub(super) fn of<'a, T>(
-    remembered: Option<&'a Remembered<T>>,
+    cached: Option<&'a Cached<T>>,
     container_id: &str,
-) -> Option<&'a Remembered<T>> {
-    remembered.filter(|remembered| remembered.container_id == container_id)
+) -> Option<&'a Cached<T>> {
+    cached.filter(|cached| cached.container_id == container_id)
 }
 
-/// How long to wait after so many failures.
-pub(super) fn retry(failures: u32) -> Duration {
+pub(super) fn backoff(failures: u32) -> Duration {
     FIRST_RETRY
         .saturating_mul(1 << failures.min(6))
         .min(RETRY_LIMIT)

@@ -1,18 +1,18 @@
-//! What a request over the client protocol is.
+//! The trait for requests over the client protocol.
 
 use rivven_protocol::Response;
 
 use super::connection::{Connection, unexpected};
 use super::error::Error;
 
-/// Something that is asked of a broker, in one message or several.
+/// A broker operation of one or more messages.
 pub(super) trait Request: Sync {
     type Answer: Send;
     /// The metric label.
     const OPERATION: &'static str;
-    /// Whether sending it twice has the same effect as sending it once.
+    /// True if the request is idempotent.
     const REPEATABLE: bool;
-    /// Whether a broker with users answers it only after a login.
+    /// True if a broker with authentication requires a login for it.
     const NEEDS_LOGIN: bool = true;
 
     fn send(

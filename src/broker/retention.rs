@@ -1,4 +1,4 @@
-//! Old records: which partitions hold some, and their deletion.
+//! Finds and deletes old records.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +14,11 @@ use super::record_requests::{DeleteRecords, FindOldRecords, IsEmpty};
 use super::request::Request;
 use super::token::Token;
 
-/// How many partitions of a topic are asked about at once. The broker works off the requests of a
-/// connection one by one.
-const AT_ONCE: usize = 16;
+/// Bounded, because the broker handles the requests of a connection sequentially.
+const CONCURRENT_PARTITIONS: usize = 16;
 
 impl Brokers {
-    /// What a partition holds from before a time.
+    /// Finds the records of a partition that are older than `before`.
     pub async fn expired_offset(
         &self,
         address: &BrokerAddress,
@@ -40,7 +39,7 @@ impl Brokers {
     }
 
     /// Deletes the records of a topic before an offset in each partition. Those in the last segment
-    /// stay on the disk, and the broker shows them again when it is started anew.
+    /// stay on disk and reappear when the broker restarts.
     pub async fn delete_records(
         &self,
         address: &BrokerAddress,
@@ -55,29 +54,29 @@ impl Brokers {
         outcome
     }
 
-    /// What a topic holds from before it was made, as partitions and the offsets before which it
-    /// is. This start of the broker is asked until there is nothing.
+    /// Returns the partitions with records that predate the topic's creation, and the offsets at
+    /// which those end. An empty result is cached per container.
     pub async fn leftover_records(
         &self,
         address: &BrokerAddress,
         container_id: &str,
         (topic, partitions): (&str, u32),
-        made_at: Millis,
+        created_at: Millis,
     ) -> Result<Vec<(u32, u64)>, Error> {
         let known = self.known(address);
         if matches!(&*known.clean(), (start, topics) if start == container_id && topics.contains(topic))
         {
             return Ok(Vec::new());
         }
-        let ask = |partition| async move {
+        let find = |partition| async move {
             let aged = self
-                .expired_offset(address, container_id, (topic, partition), made_at)
+                .expired_offset(address, container_id, (topic, partition), created_at)
                 .await?;
-            Ok::<_, Error>(aged.until(made_at).map(|until| (partition, until)))
+            Ok::<_, Error>(aged.until(created_at).map(|until| (partition, until)))
         };
         let found: Vec<_> = futures::stream::iter(0..partitions)
-            .map(ask)
-            .buffered(AT_ONCE)
+            .map(find)
+            .buffered(CONCURRENT_PARTITIONS)
             .try_collect()
             .await?;
         let left: Vec<_> = found.into_iter().flatten().collect();
@@ -91,8 +90,8 @@ impl Brokers {
         Ok(left)
     }
 
-    /// When a topic was made whose creation was begun at `began` and succeeded, by the broker's
-    /// clock or a little earlier. `None`: it is empty, or the broker does not tell the time.
+    /// Returns a close lower bound, on the broker's clock, for a successful topic creation that
+    /// started at `began`. Returns `None` if the topic is empty or the broker reports no time.
     pub async fn creation_time(
         &self,
         address: &BrokerAddress,
@@ -109,17 +108,16 @@ impl Brokers {
             return None;
         }
         let caller = &self.shared.caller;
-        let shown = caller
+        let dashboard = caller
             .timed("dashboard", admin::dashboard(caller, address, token))
             .await;
         let since = |began: Instant| Millis::try_from(began.elapsed().as_millis()).ok();
-        match shown {
+        match dashboard {
             Ok(Some(Dashboard {
                 timestamp: Some(now),
                 ..
             })) => now.checked_sub(since(began)?),
-            // As it was told before: a clock that was set back since then would make records old
-            // that are not.
+            // Only a fallback: if the clock was set back since the listing, new records seem old.
             _ => self
                 .listed(address)
                 .await?

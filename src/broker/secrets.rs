@@ -1,17 +1,14 @@
-//! Secrets in what others say, however they are written there.
+//! Redacts secrets, plain or encoded, from untrusted text.
 
 use super::text::CUT;
 
-/// What stands in the place of a secret.
-const HIDDEN: &str = "[redacted]";
-/// How many characters of a value must stand at the end of a text that was cut to be taken for its
-/// beginning.
-const TELLING: usize = 4;
-/// The work that is spent on one text, in characters looked at: a few milliseconds, and enough for
-/// some thousand values.
+const REDACTED: &str = "[redacted]";
+/// The shortest prefix of a secret that is redacted at the end of a truncated text, in characters.
+const MIN_PREFIX: usize = 4;
+/// The characters examined per text: a few milliseconds, and enough for a few thousand values.
 const BUDGET: usize = 1_000_000;
-/// How much of the budget it takes to compare a character in all its encodings.
-const COMPARISON: usize = 20;
+/// The cost of comparing a character in all its encodings.
+const COMPARISON_COST: usize = 20;
 
 /// The text without these values and without the logins in its URLs.
 ///
@@ -20,13 +17,13 @@ const COMPARISON: usize = 20;
 /// whole text is hidden.
 pub fn without_secrets(text: &str, values: &[String]) -> String {
     let Some(mut found) = find(text, values) else {
-        return HIDDEN.to_owned();
+        return REDACTED.to_owned();
     };
     found.sort_unstable();
     let (mut clean, mut copied) = (String::new(), 0);
     for (start, end) in found {
         if start >= copied {
-            clean.extend([&text[copied..start], HIDDEN]);
+            clean.extend([&text[copied..start], REDACTED]);
         }
         copied = copied.max(end);
     }
@@ -47,16 +44,16 @@ pub(super) fn without_logins(text: &str) -> String {
             .filter(|at| part[..*at].contains(':') || !part[..*at].contains('/'));
         clean.push_str("://");
         if login.is_some() {
-            clean.push_str(HIDDEN);
+            clean.push_str(REDACTED);
         }
         clean.push_str(&part[login.unwrap_or(0)..]);
     }
     clean
 }
 
-/// Where the values start and end. `None`: the budget is used up.
+/// Returns the byte ranges of the values, or `None` if the budget runs out.
 ///
-/// All are searched in the original text: a value that is part of [`HIDDEN`] would otherwise make
+/// All are searched in the original text: a value that is part of [`REDACTED`] would otherwise make
 /// the text grow with each replacement.
 fn find(text: &str, values: &[String]) -> Option<Vec<(usize, usize)>> {
     let (mut found, mut budget) = (Vec::new(), BUDGET);
@@ -78,16 +75,15 @@ fn find(text: &str, values: &[String]) -> Option<Vec<(usize, usize)>> {
     Some(found)
 }
 
-/// What follows the value in a text that begins with it.
+/// Returns the rest of `text` if it starts with `value`.
 fn after<'a>(text: &'a str, value: &str, budget: &mut usize) -> Option<&'a str> {
-    // A `%` may be itself or begin an encoded character, so there can be several places where the
-    // value goes on.
+    // A `%` may be a literal or start an escape, so a match can continue at several positions.
     let mut places = vec![text];
     for (found, character) in value.chars().enumerate() {
-        if found >= TELLING && places.contains(&CUT) {
+        if found >= MIN_PREFIX && places.contains(&CUT) {
             return Some(CUT);
         }
-        *budget = budget.saturating_sub(COMPARISON * places.len());
+        *budget = budget.saturating_sub(COMPARISON_COST * places.len());
         places = places
             .into_iter()
             .flat_map(|text| after_character(text, character))
@@ -101,8 +97,7 @@ fn after<'a>(text: &'a str, value: &str, budget: &mut usize) -> Option<&'a str> 
     places.first().copied()
 }
 
-/// What follows the character in a text that begins with it, for each way in which it can be
-/// written.
+/// Returns the rest of `text` for each encoding of `character` that it starts with.
 fn after_character(text: &str, character: char) -> impl Iterator<Item = &str> {
     let is_break = character.is_control();
     let ways = [
@@ -110,7 +105,7 @@ fn after_character(text: &str, character: char) -> impl Iterator<Item = &str> {
         after_percent_encoded(text, character),
         after_escaped(text, character),
         text.strip_prefix('+').filter(|_| character == ' '),
-        // Whoever made one line of the text left line breaks out, or put spaces in their place.
+        // Line breaks may have been removed or replaced with spaces.
         Some(text).filter(|_| is_break),
         text.strip_prefix(' ').filter(|_| is_break),
     ];
@@ -141,7 +136,7 @@ fn after_escaped(text: &str, character: char) -> Option<&str> {
     escaped.or_else(|| after_code_units(text, character))
 }
 
-/// The same for `\u0040`.
+/// Strips a character that is escaped like `\u0040`.
 fn after_code_units(text: &str, character: char) -> Option<&str> {
     character
         .encode_utf16(&mut [0; 2])
@@ -157,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_found_however_it_is_written() {
+    fn secret_is_redacted_in_every_encoding() {
         let value = "p@ss \"é\"/100%25\nsecond\\line";
         for written in [
             value,
@@ -168,8 +163,8 @@ mod tests {
             "p@ss \"é\"/100%25second\\line",
             "p@ss \"é\"/100%25 second\\line",
         ] {
-            let told = without_secrets(&format!("no ({written}): {written}!"), &[value.to_owned()]);
-            assert_eq!(told, "no ([redacted]): [redacted]!", "{written}");
+            let text = without_secrets(&format!("no ({written}): {written}!"), &[value.to_owned()]);
+            assert_eq!(text, "no ([redacted]): [redacted]!", "{written}");
         }
         assert_eq!(
             without_secrets("p@ss by", &[value.to_owned(), String::new()]),
@@ -178,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_a_value_is_found_where_the_text_was_cut() {
+    fn truncated_secret_is_redacted() {
         let value =
             ["-----BEGIN PRIVATE KEY-----\nMIIE\nabcd\n-----END PRIVATE KEY-----\n".to_owned()];
         let cut = "cannot read -----BEGIN PRIVATE KEY----- MIIE …";
@@ -191,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_in_urls_are_taken_out() {
+    fn url_credentials_are_redacted() {
         for (text, clean) in [
             (
                 "postgres://app:p%40ss@db:5432/x failed",
@@ -219,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn no_values_make_the_search_endless() {
+    fn redaction_work_is_bounded() {
         assert_eq!(
             without_secrets("no login", &["\u{1}".repeat(4)]),
             "no[redacted]login"
@@ -232,10 +227,10 @@ mod tests {
         assert_eq!(without_secrets("a reda b", &parts), "a [redacted] b");
         let text = "password-1 was refused ".repeat(12);
         let many: Vec<String> = (0..60_000).map(|nth| format!("password-{nth}")).collect();
-        assert_eq!(without_secrets(&text, &many), HIDDEN);
+        assert_eq!(without_secrets(&text, &many), REDACTED);
         assert_eq!(
             without_secrets(&text, &["\u{1}".repeat(1 << 20) + "x"]),
-            HIDDEN
+            REDACTED
         );
     }
 

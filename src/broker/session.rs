@@ -1,4 +1,4 @@
-//! A session with one broker: a connection on which the operator was greeted, or logged in.
+//! A session with one broker: a connection after the handshake or login.
 
 use std::time::Duration;
 
@@ -11,18 +11,14 @@ use super::error::Error;
 use super::login::Login;
 use super::request::Request;
 
-/// How long a call may take. A synchronous call costs about 44 ms on the released broker.
-const LIMIT: Duration = Duration::from_secs(5);
-/// How the operator names itself to a broker.
+/// The timeout of a call. A synchronous call takes about 44 ms on the released broker.
+const TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENT_ID: &str = "rivven-operator";
 
-/// A session, for as long as its connection lasts.
 pub(super) struct Session {
     pub(super) connection: Connection,
-    /// The start of the broker that it is with.
     pub(super) container_id: String,
-    /// Why the broker does not let the operator in. Such a broker lives all the same, and answers
-    /// pings.
+    /// The authentication error, if any. The broker is still alive and responds to pings.
     pub(super) refusal: Option<Error>,
 }
 
@@ -47,9 +43,9 @@ impl Session {
         container_id: &str,
         logins: &[Login],
     ) -> Result<Self, Error> {
-        let mut admitted = greet(&connection).await;
+        let mut admitted = handshake(&connection).await;
         for login in logins {
-            // A broker that lets everybody in is told no password.
+            // Log in only if the broker requires it.
             if admitted.as_ref().is_err_and(Error::is_unauthorized) {
                 admitted = login.log_in(&connection, container_id).await;
             }
@@ -68,22 +64,21 @@ impl Session {
         })
     }
 
-    /// Whether it can be used for calls to this start of the broker, with these logins.
+    /// Returns true if the session can be reused for this container and these logins.
     pub(super) fn serves(&self, container_id: &str, logins: &[Login]) -> bool {
         self.container_id == container_id
             && !self.connection.is_closed()
-            && !self.may_be_let_in(logins)
+            && !self.can_retry_login(logins)
     }
 
-    /// Whether the broker refused the operator, and one of the logins was not tried yet.
-    pub(super) fn may_be_let_in(&self, logins: &[Login]) -> bool {
+    /// Returns true if authentication failed and one of the logins remains to be tried.
+    pub(super) fn can_retry_login(&self, logins: &[Login]) -> bool {
         self.refusal.is_some()
             && logins
                 .iter()
                 .any(|login| login.refusal(&self.container_id).is_none())
     }
 
-    /// How long ago the broker answered.
     pub(super) fn idle(&self) -> Duration {
         self.connection.idle()
     }
@@ -96,7 +91,7 @@ impl Session {
     }
 }
 
-async fn greet(connection: &Connection) -> Result<(), Error> {
+async fn handshake(connection: &Connection) -> Result<(), Error> {
     let hello = Wire::Handshake {
         protocol_version: PROTOCOL_VERSION,
         client_id: CLIENT_ID.to_owned(),
@@ -116,11 +111,11 @@ async fn greet(connection: &Connection) -> Result<(), Error> {
     }
 }
 
-/// Bounds a call from outside as well: a port-forward can hang where no socket time limit reaches.
+/// Applies an overall timeout, because socket timeouts do not cover a hanging port-forward.
 pub(super) async fn limited<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    tokio::time::timeout(LIMIT, call)
+    tokio::time::timeout(TIMEOUT, call)
         .await
-        .unwrap_or(Err(Error::Timeout(LIMIT)))
+        .unwrap_or(Err(Error::Timeout(TIMEOUT)))
 }
 
 #[cfg(test)]
@@ -136,7 +131,7 @@ pub(super) mod tests {
     use crate::broker::request::Ping;
     use crate::broker::topic_changes::{AlterTopic, CreateTopic, DeleteTopic};
 
-    /// Reads one request and answers it: `answer` is given what was asked.
+    /// Responds to one request with `answer`, and adds `shift` to the correlation id.
     pub(in crate::broker) async fn serve(
         broker: &mut DuplexStream,
         shift: u32,
@@ -156,7 +151,7 @@ pub(super) mod tests {
         broker.write_all(&reply).await.unwrap();
     }
 
-    fn greet(compatible: bool) -> impl FnOnce(Wire) -> Response {
+    fn handshake(compatible: bool) -> impl FnOnce(Wire) -> Response {
         move |request| {
             assert!(matches!(
                 request,
@@ -173,7 +168,7 @@ pub(super) mod tests {
         }
     }
 
-    async fn greeted(stream: DuplexStream, logins: &[Login]) -> Result<Session, Error> {
+    async fn connect(stream: DuplexStream, logins: &[Login]) -> Result<Session, Error> {
         Session::over(
             Connection::over(Box::new(stream), Budget::default().of("ns")),
             "c-1",
@@ -184,28 +179,28 @@ pub(super) mod tests {
 
     pub(in crate::broker) async fn session() -> (Session, DuplexStream) {
         let (near, mut far) = tokio::io::duplex(1024);
-        let (session, ()) = tokio::join!(greeted(near, &[]), serve(&mut far, 0, greet(true)));
+        let (session, ()) = tokio::join!(connect(near, &[]), serve(&mut far, 0, handshake(true)));
         (session.unwrap(), far)
     }
 
     #[tokio::test]
     async fn a_broker_of_another_protocol_is_refused() {
         let (near, mut far) = tokio::io::duplex(1024);
-        let (session, ()) = tokio::join!(greeted(near, &[]), serve(&mut far, 0, greet(false)));
+        let (session, ()) = tokio::join!(connect(near, &[]), serve(&mut far, 0, handshake(false)));
         assert!(matches!(session.err(), Some(Error::Protocol(_))));
     }
 
     #[tokio::test]
     async fn refusals_are_classified_and_leave_the_session_whole() {
         let (session, mut broker) = session().await;
-        let words = Response::Error {
+        let error = Response::Error {
             message: "Topic 'orders' already exists".to_owned(),
         };
         let request = CreateTopic {
             topic: "orders",
             partitions: 3,
         };
-        let (outcome, ()) = tokio::join!(session.send(&request), serve(&mut broker, 0, |_| words));
+        let (outcome, ()) = tokio::join!(session.send(&request), serve(&mut broker, 0, |_| error));
         assert!(outcome.err().unwrap().is_already_exists());
         let throttled = Response::Throttled {
             throttle_time_ms: 100,
@@ -218,7 +213,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_of_another_kind_is_no_success() {
+    async fn wrong_response_type_is_a_protocol_error() {
         let (session, mut broker) = session().await;
         let request = DeleteTopic("orders");
         let (outcome, ()) = tokio::join!(
@@ -229,7 +224,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_to_another_request_breaks_the_session() {
+    async fn wrong_correlation_id_breaks_the_session() {
         let (session, mut broker) = session().await;
         let (outcome, ()) = tokio::join!(
             session.send(&Ping),
@@ -239,15 +234,15 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_answer_to_a_call_that_was_given_up_is_nobody_elses() {
+    async fn late_response_after_timeout_is_discarded() {
         let (session, mut broker) = session().await;
         let outcome = limited(session.send(&Ping)).await;
-        assert_eq!(outcome.err(), Some(Error::Timeout(LIMIT)));
-        let words = Response::Error {
+        assert_eq!(outcome.err(), Some(Error::Timeout(TIMEOUT)));
+        let error = Response::Error {
             message: "Topic not found: late".to_owned(),
         };
         let answers = async {
-            serve(&mut broker, 0, |_| words).await;
+            serve(&mut broker, 0, |_| error).await;
             serve(&mut broker, 0, |_| Response::Pong).await;
         };
         let (outcome, ()) = tokio::join!(session.send(&Ping), answers);
@@ -255,7 +250,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn many_ask_at_once_and_each_gets_its_own_answer() {
+    async fn pipelined_requests_get_their_own_responses() {
         let (session, mut broker) = session().await;
         let answers = async {
             for _ in 0..3 {
@@ -277,7 +272,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_is_told_when_the_broker_goes() {
+    async fn pending_requests_fail_on_disconnect() {
         let (session, broker) = session().await;
         let gone = async { drop(broker) };
         let (outcome, ()) = tokio::join!(session.send(&Ping), gone);
@@ -286,13 +281,13 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn the_configuration_of_an_unknown_topic_does_not_count() {
+    async fn config_of_unknown_topic_is_ignored() {
         let (session, mut broker) = session().await;
-        let words = Response::Error {
+        let error = Response::Error {
             message: "Topic not found: orders".to_owned(),
         };
         let answers = async {
-            serve(&mut broker, 0, |_| words).await;
+            serve(&mut broker, 0, |_| error).await;
             serve(&mut broker, 0, |_| Response::TopicConfigsDescribed {
                 configs: Vec::new(),
             })
@@ -307,7 +302,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_sent_of_a_configuration_that_is_wrong_in_one_key() {
+    async fn config_with_invalid_key_is_not_sent() {
         let (session, broker) = session().await;
         drop(broker);
         let entries = BTreeMap::from([
@@ -341,10 +336,9 @@ pub(super) mod tests {
         assert!(outcome.err().unwrap().to_string().contains("memory"));
     }
 
-    /// A broker that asks for a login, answers the challenge with so many rounds and the proof with
-    /// these words. What it was asked.
+    /// Mocks a SCRAM server with these `rounds` and this `last` message. Returns the requests.
     async fn broker(mut stream: DuplexStream, rounds: u32, last: &str) -> Vec<Wire> {
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         while let Ok(length) = stream.read_u32().await {
             let mut frame = vec![0; length as usize];
             stream.read_exact(&mut frame).await.unwrap();
@@ -370,7 +364,7 @@ pub(super) mod tests {
                     message: "AUTHENTICATION_REQUIRED: Please authenticate first".to_owned(),
                 },
             };
-            asked.push(request);
+            requests.push(request);
             let reply = answer.to_wire(format, correlation).unwrap();
             stream
                 .write_u32(u32::try_from(reply.len()).unwrap())
@@ -378,22 +372,22 @@ pub(super) mod tests {
                 .unwrap();
             stream.write_all(&reply).await.unwrap();
         }
-        asked
+        requests
     }
 
-    /// How often `login` was proven to such a broker, and why it was of no use.
+    /// Returns the number of proofs sent to such a broker, and the login error.
     async fn tried(login: &Login, rounds: u32, last: &str) -> (usize, String) {
         let (near, far) = tokio::io::duplex(4096);
         let visit = async {
-            let session = greeted(near, std::slice::from_ref(login)).await.unwrap();
+            let session = connect(near, std::slice::from_ref(login)).await.unwrap();
             assert!(session.send(&Ping).await.is_ok(), "it lives");
             let error = session.send(&ListTopics).await.err().unwrap();
             assert!(error.is_unauthorized() && !error.breaks_session());
             error.to_string()
         };
-        let (why, asked) = tokio::join!(visit, broker(far, rounds, last));
+        let (why, requests) = tokio::join!(visit, broker(far, rounds, last));
         (
-            asked
+            requests
                 .iter()
                 .filter(|request| matches!(request, Wire::ScramClientFinal { .. }))
                 .count(),
@@ -402,7 +396,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_weakens_a_login_or_does_not_prove_itself_is_not_trusted() {
+    async fn scram_rejects_bad_iteration_count_and_server_signature() {
         let login = || Login::new("a,b", "pencil");
         let (proofs, why) = tried(&login(), 4095, "").await;
         assert!(proofs == 0 && why.contains("4095 rounds"), "{why}");

@@ -12,33 +12,31 @@ use super::error::Error;
 use super::request::{Ping, Request};
 use super::session::{Session, limited};
 
-/// The most sessions for usual calls. The broker works off the requests of each one by one, and
-/// thousands of topics would wait for its disk.
-const MOST: usize = 4;
-/// How many calls a session has under way before another is opened. Most brokers never see a
-/// second.
+/// The broker serves a session sequentially: with one, thousands of topics would wait for its disk.
+const POOL_SIZE: usize = 4;
+/// The number of in-flight calls at which another session is opened. Most brokers need only one.
 const BUSY: usize = 4;
-/// How long after an answer a connection is not taken for closed.
-const SURELY_OPEN: Duration = Duration::from_secs(5);
-/// How long a slow call may take: the broker may have to read a segment of 1 GiB from its disk.
-const SLOW_LIMIT: Duration = Duration::from_mins(1);
+/// A connection that has been idle for less than this is assumed to be open.
+const PING_AFTER: Duration = Duration::from_secs(5);
+/// The broker may have to read a segment of 1 GiB from disk.
+const SLOW_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The place of a session, which is opened when it is needed.
+/// Holds a session that is opened on demand.
 type Slot = Mutex<Option<Arc<Session>>>;
 
 #[derive(Default)]
 pub(super) struct Sessions {
-    usual: [Slot; MOST],
-    /// For calls that take the broker long: it answers in order, and nobody else is to wait.
+    pool: [Slot; POOL_SIZE],
+    /// A separate session for slow calls, to avoid head-of-line blocking.
     slow: Slot,
 }
 
 impl Sessions {
-    /// Makes a call, and connects first where there is no session.
+    /// Sends a request, and connects first if there is no session.
     ///
-    /// The broker closes a connection that was idle for 120 s, which shows only at the next call. A
-    /// repeatable request is then sent again on a new connection. Another one never is, for it may
-    /// have taken effect although no answer came.
+    /// The broker closes a connection after 120 s of idleness, which only the next call detects. An
+    /// idempotent request is then retried on a new connection. Others may have taken effect, so
+    /// they are retried only if the login had expired.
     pub(super) async fn call<R: Request>(
         &self,
         caller: &Caller,
@@ -46,14 +44,14 @@ impl Sessions {
         container_id: &str,
         request: &R,
     ) -> Result<R::Answer, Error> {
-        let calmest = self.calmest().await;
-        let (mut slot, mut session, mut reused) =
-            self.session(caller, address, container_id, calmest).await?;
-        // A request that is not repeatable must not be what finds the connection closed, so a ping
-        // goes first.
+        let least_busy = self.least_busy().await;
+        let (mut slot, mut session, mut reused) = self
+            .session(caller, address, container_id, least_busy)
+            .await?;
+        // Ping first, because a non-idempotent request cannot be retried on a closed connection.
         if reused
             && !R::REPEATABLE
-            && session.idle() > SURELY_OPEN
+            && session.idle() > PING_AFTER
             && limited(session.send(&Ping)).await.is_err()
         {
             close(slot, &session).await;
@@ -90,9 +88,9 @@ impl Sessions {
         loop {
             let (session, reused) = open(caller, address, container_id, &self.slow).await?;
             let answer = async {
-                timeout(SLOW_LIMIT, session.send(request))
+                timeout(SLOW_TIMEOUT, session.send(request))
                     .await
-                    .unwrap_or(Err(Error::Timeout(SLOW_LIMIT)))
+                    .unwrap_or(Err(Error::Timeout(SLOW_TIMEOUT)))
             };
             let outcome = caller.timed(R::OPERATION, answer).await;
             if !outcome.as_ref().is_err_and(Error::breaks_session) {
@@ -106,14 +104,13 @@ impl Sessions {
         }
     }
 
-    /// Why this start of the broker does not let the operator in, as long as there is no login that
-    /// it was not tried with.
+    /// Returns this container's authentication error, unless a login remains to be tried.
     pub(super) async fn refusal(
         &self,
         address: &BrokerAddress,
         container_id: &str,
     ) -> Option<Error> {
-        let [first, ..] = &self.usual;
+        let [first, ..] = &self.pool;
         let session = first.lock().await;
         let session = session
             .as_ref()
@@ -121,30 +118,29 @@ impl Sessions {
         session
             .refusal
             .clone()
-            .filter(|_| !session.may_be_let_in(&address.logins))
+            .filter(|_| !session.can_retry_login(&address.logins))
     }
 
-    /// The first session that is not busy, or the place of one that is not there yet, or else the
-    /// one with the fewest calls.
-    async fn calmest(&self) -> &Slot {
-        let [first, others @ ..] = &self.usual;
-        let (mut calmest, mut fewest) = (first, calls(first.lock().await.as_ref()));
+    /// Returns the first slot that is empty or not busy, or else the one with the fewest calls.
+    async fn least_busy(&self) -> &Slot {
+        let [first, others @ ..] = &self.pool;
+        let (mut least_busy, mut fewest) = (first, calls(first.lock().await.as_ref()));
         for slot in others {
             if fewest < BUSY {
                 break;
             }
-            // Whoever opens it waits for it, and nobody else. Nor is the next one opened meanwhile:
-            // two logins at once are taken for one that does not answer.
+            // A locked slot is being opened. Neither wait for it nor open the next one: a
+            // concurrent login would mistake the pending one for a login that got no response.
             let Ok(session) = slot.try_lock() else { break };
             if calls(session.as_ref()) < fewest {
-                (calmest, fewest) = (slot, calls(session.as_ref()));
+                (least_busy, fewest) = (slot, calls(session.as_ref()));
             }
         }
-        calmest
+        least_busy
     }
 
-    /// The session in this slot or, where that is a further one and cannot be had, the first: it is
-    /// busy, and serves. Where it is, and whether it was there before.
+    /// Returns the slot, its session and whether that was reused. Falls back to the first session,
+    /// which is busy but works, if an additional one cannot be opened.
     async fn session<'a>(
         &'a self,
         caller: &Caller,
@@ -152,7 +148,7 @@ impl Sessions {
         container_id: &str,
         slot: &'a Slot,
     ) -> Result<(&'a Slot, Arc<Session>, bool), Error> {
-        let [first, ..] = &self.usual;
+        let [first, ..] = &self.pool;
         if !std::ptr::eq(slot, first)
             && let Ok((session, reused)) = open(caller, address, container_id, slot).await
             && session.refusal.is_none()
@@ -164,12 +160,12 @@ impl Sessions {
     }
 }
 
-/// How many calls a session has under way: each holds it.
+/// Counts the in-flight calls, each of which holds a reference to the session.
 fn calls(session: Option<&Arc<Session>>) -> usize {
     session.map_or(0, |session| Arc::strong_count(session) - 1)
 }
 
-/// The session with this start of the broker, and whether it was there before.
+/// Returns the session with this container, and whether it was reused.
 async fn open(
     caller: &Caller,
     address: &BrokerAddress,
@@ -230,44 +226,47 @@ mod tests {
     async fn another_session_is_opened_only_where_one_is_busy() {
         let (sessions, (session, _broker)) = (Sessions::default(), session().await);
         let session = Arc::new(session);
-        *sessions.usual[0].lock().await = Some(Arc::clone(&session));
+        *sessions.pool[0].lock().await = Some(Arc::clone(&session));
         let mut calls = vec![session];
         while calls.len() < BUSY {
             assert!(
-                std::ptr::eq(sessions.calmest().await, &raw const sessions.usual[0]),
+                std::ptr::eq(sessions.least_busy().await, &raw const sessions.pool[0]),
                 "{} calls",
                 calls.len()
             );
             calls.push(Arc::clone(&calls[0]));
         }
         assert!(std::ptr::eq(
-            sessions.calmest().await,
-            &raw const sessions.usual[1]
+            sessions.least_busy().await,
+            &raw const sessions.pool[1]
         ));
         calls.pop();
         assert!(std::ptr::eq(
-            sessions.calmest().await,
-            &raw const sessions.usual[0]
+            sessions.least_busy().await,
+            &raw const sessions.pool[0]
         ));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_further_session_that_cannot_be_opened_is_done_without() {
-        let nobody_listens = Access::Mapped(Arc::new(|_, _| ([127, 0, 0, 1], 9).into()));
+    async fn failed_extra_session_falls_back_to_the_first() {
+        let closed_port = Access::Mapped(Arc::new(|_, _| ([127, 0, 0, 1], 9).into()));
         let (caller, sessions) = (
-            Caller::new(nobody_listens, Arc::new(|_, _, _| {})),
+            Caller::new(closed_port, Arc::new(|_, _, _| {})),
             Sessions::default(),
         );
         let (session, mut broker) = session().await;
         let session = Arc::new(session);
         let _calls: Vec<_> = (0..BUSY).map(|_| Arc::clone(&session)).collect();
-        *sessions.usual[0].lock().await = Some(session);
+        *sessions.pool[0].lock().await = Some(session);
         tokio::spawn(async move { serve(&mut broker, 0, |_| Response::Pong).await });
         let outcome = sessions.call(&caller, &address(), "c-1", &Ping).await;
         assert!(outcome.is_ok(), "{:?}", outcome.err());
-        // While somebody opens one, nobody waits for that, and nobody opens the next.
-        let _opening = sessions.usual[1].lock().await;
-        let calmest = timeout(Duration::from_secs(1), sessions.calmest()).await;
-        assert!(std::ptr::eq(calmest.unwrap(), &raw const sessions.usual[0]));
+        // While a session is being opened, other calls neither wait nor open the next one.
+        let _opening = sessions.pool[1].lock().await;
+        let least_busy = timeout(Duration::from_secs(1), sessions.least_busy()).await;
+        assert!(std::ptr::eq(
+            least_busy.unwrap(),
+            &raw const sessions.pool[0]
+        ));
     }
 }

@@ -1,4 +1,4 @@
-//! How far partitions go, and what their records weigh: the released broker tells no sizes.
+//! Partition offsets and estimated record sizes, because the released broker reports no sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use super::error::Error;
 use super::request::Request;
 use super::token::Token;
 
-/// What a record takes on the released broker's disk beside its content, at least: checksum and
-/// length of four bytes each, a date in words, and a byte for each of the other eight fields.
-const FRAME: usize = 8 + 21 + 8;
+/// The minimum on-disk overhead on the released broker: checksum and length of four bytes each, a
+/// timestamp as text, and a byte for each of the other eight fields.
+const RECORD_OVERHEAD: usize = 8 + 21 + 8;
 
 impl Brokers {
-    /// How far the partitions of these topics go, by one request.
+    /// Returns the offset ranges of these topics' partitions, with one request.
     pub async fn logs(
         &self,
         address: &BrokerAddress,
@@ -26,21 +26,21 @@ impl Brokers {
         topics: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, Vec<Log>>, Error> {
         let caller = &self.shared.caller;
-        let shown = caller
+        let data = caller
             .timed("dashboard", admin::dashboard(caller, address, token))
             .await?;
-        let shown = shown
+        let data = data
             .ok_or_else(|| Error::Protocol("the broker has no dashboard".to_owned()))?
             .topics;
-        let asked = shown
+        let requested = data
             .into_iter()
             .filter(|topic| topics.contains(&topic.name));
-        Ok(asked
+        Ok(requested
             .map(|topic| (topic.name, logs(topic.partition_offsets)))
             .collect())
     }
 
-    /// Records, and what each takes on the disk at least.
+    /// Reads records and returns a lower bound of each one's size on disk.
     pub async fn weigh(
         &self,
         address: &BrokerAddress,
@@ -58,7 +58,7 @@ impl Brokers {
             )
             .await
         {
-            // The answer would be larger than the protocol allows.
+            // The response would exceed the protocol's size limit.
             Err(Error::Refused { words, .. }) if words.starts_with("INTERNAL_ERROR") => {
                 self.slow_call(address, container_id, &WeighRecords { unread, records: 1 })
                     .await
@@ -68,10 +68,10 @@ impl Brokers {
     }
 }
 
-/// Asks for records. What is in them is dropped as soon as it is weighed.
+/// Fetches records, and keeps only their offsets and sizes.
 struct WeighRecords<'a> {
     unread: &'a Unread,
-    /// The most that are asked for.
+    /// The maximum number to fetch.
     records: u32,
 }
 
@@ -81,7 +81,7 @@ impl Request for WeighRecords<'_> {
     const REPEATABLE: bool = true;
 
     async fn send(&self, connection: &Connection) -> Result<Vec<Weighed>, Error> {
-        let asked = Wire::Consume {
+        let request = Wire::Consume {
             topic: self.unread.topic.clone(),
             partition: self.unread.partition,
             offset: self.unread.from,
@@ -89,7 +89,7 @@ impl Request for WeighRecords<'_> {
             isolation_level: None,
             max_wait_ms: None,
         };
-        match connection.exchange(asked).await? {
+        match connection.exchange(request).await? {
             Response::Messages { messages } => Ok(messages.iter().map(weighed).collect()),
             other => Err(unexpected("consume", &other)),
         }
@@ -118,6 +118,6 @@ fn weighed(record: &MessageData) -> Weighed {
     let content = record.key.as_ref().map_or(0, |key| key.len() + 1) + record.value.len() + headers;
     Weighed {
         offset: record.offset,
-        bytes: (FRAME + content) as u64,
+        bytes: (RECORD_OVERHEAD + content) as u64,
     }
 }

@@ -13,20 +13,18 @@ use super::error::Error;
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Opens a connection.
 pub(super) async fn dial(to: impl ToSocketAddrs) -> Result<Box<dyn Stream>, Error> {
     let stream = TcpStream::connect(to).await.map_err(Error::unreachable)?;
-    // Requests are written when they are whole: there is nothing to gather small segments for.
+    // Requests are written whole, so Nagle's algorithm gains nothing.
     stream.set_nodelay(true).map_err(Error::unreachable)?;
-    Ok(Box::new(Prompt(stream)))
+    Ok(Box::new(QuickAck(stream)))
 }
 
-/// A connection whose segments are acknowledged at once. The released broker sends each answer in
-/// two, and the second only when the first was acknowledged: 44 ms later, by what Linux does
-/// otherwise (observed on 0.0.22).
-struct Prompt(TcpStream);
+/// A connection without delayed ACKs. The released broker sends a response in two segments, the
+/// second only after the ACK of the first, which Linux delays by 44 ms (observed on 0.0.22).
+struct QuickAck(TcpStream);
 
-impl AsyncRead for Prompt {
+impl AsyncRead for QuickAck {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -36,15 +34,14 @@ impl AsyncRead for Prompt {
     }
 }
 
-impl AsyncWrite for Prompt {
+impl AsyncWrite for QuickAck {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.0).poll_write(cx, bytes);
-        // The kernel forgets this setting whenever something is sent. Without it calls are slower,
-        // and work.
+        // The kernel resets this option on every send. A failure only slows calls down.
         #[cfg(target_os = "linux")]
         let _ = self.0.set_quickack(true);
         written

@@ -1,20 +1,19 @@
-//! Text that others wrote, made fit for a status, an Event and the log.
+//! Sanitizes untrusted text for a status, an Event or the log.
 
-/// How much of it is kept, in characters.
-const LIMIT: usize = 300;
+const MAX_CHARS: usize = 300;
 
-/// What stands at the end of a text that was cut.
+/// The suffix of a truncated text.
 pub(super) const CUT: &str = " …";
 
-/// The text as one line, so that it cannot pass for a line of the log, and cut where it is long. No
-/// word is cut in two: of half a secret nobody could tell that it is one.
+/// Returns the text as one short line, so that it cannot forge log lines. Truncates between words,
+/// because half a secret could not be recognized for redaction.
 pub(super) fn one_line(text: &str) -> String {
     let breaks_line = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
     let mut characters = text
         .trim()
         .chars()
         .map(|c| if breaks_line(c) { ' ' } else { c });
-    let line: String = characters.by_ref().take(LIMIT).collect();
+    let line: String = characters.by_ref().take(MAX_CHARS).collect();
     if characters.next().is_none() {
         return line;
     }
@@ -32,11 +31,11 @@ mod tests {
             one_line(" no\nERROR forged\u{2028}line\r\n"),
             "no ERROR forged line"
         );
-        assert_eq!(one_line(&"é".repeat(LIMIT)), "é".repeat(LIMIT));
+        assert_eq!(one_line(&"é".repeat(MAX_CHARS)), "é".repeat(MAX_CHARS));
         assert_eq!(
-            one_line(&format!("password {}", "x".repeat(LIMIT))),
+            one_line(&format!("password {}", "x".repeat(MAX_CHARS))),
             "password …"
         );
-        assert_eq!(one_line(&"x".repeat(LIMIT + 1)), " …");
+        assert_eq!(one_line(&"x".repeat(MAX_CHARS + 1)), " …");
     }
 }

@@ -1,4 +1,4 @@
-//! TLS to brokers: whom the operator believes to be one, and how it shows who it is itself.
+//! TLS to brokers: server verification and the operator's client certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use tokio_rustls::client::TlsStream;
 use super::error::Error;
 use super::pem;
 
-/// How TLS is spoken to the brokers of a cluster. The key in it is never shown.
+/// The TLS client configuration for the brokers of a cluster. Its key is never printed.
 #[derive(Clone)]
 pub struct Tls(Arc<Result<TlsConnector, String>>);
 
 impl Tls {
-    /// Brokers that cannot be spoken to, and why: never in plain text instead.
+    /// Returns a configuration that fails every connection with `why`, instead of using plaintext.
     pub fn unavailable(why: impl Into<String>) -> Self {
         Self(Arc::new(Err(why.into())))
     }
 
-    /// Speaks TLS over `stream` to the broker of this DNS name.
+    /// Performs the TLS handshake over `stream` with the broker named `host`.
     pub(super) async fn over<S>(&self, host: &str, stream: S) -> Result<TlsStream<S>, Error>
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -51,10 +51,10 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// What the brokers of a cluster show, and whom they and the operator believe.
+/// The certificate of a cluster's brokers, and the CAs that they and the operator trust.
 ///
-/// The brokers have one file of authorities for both their peers and their clients (read in the
-/// released source), so whoever has a certificate of either is let in where clients must show one.
+/// Brokers have one CA file for both peers and clients (read in the released source), so mutual TLS
+/// accepts a certificate from either CA.
 pub struct Certificate {
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
@@ -64,14 +64,13 @@ pub struct Certificate {
     pub authorities: String,
     /// Changes with the certificate and with the authorities, and with nothing else.
     pub hash: String,
-    /// How the operator speaks to brokers that show it. It shows it too.
+    /// The operator's client configuration, which presents this certificate too.
     pub tls: Tls,
 }
 
 impl Certificate {
-    /// Reads PEM as it stands in Secrets: `tls.crt`, `tls.key`, `ca.crt` of the certificate and
-    /// `ca.crt` of the clients. Without an authority of its own, a certificate is believed because
-    /// it is this one.
+    /// Parses PEM from Secrets: the certificate's `tls.crt`, `tls.key` and `ca.crt`, and the
+    /// clients' `ca.crt`. Without a CA, the certificate's own chain is the trust anchor.
     pub fn read(
         certificate: &[u8],
         key: &[u8],
@@ -121,7 +120,7 @@ impl Certificate {
         })
     }
 
-    /// What is wrong with it for a broker of this DNS name, by its own authorities.
+    /// Returns the error, if any, from verifying the certificate for `host` against its own CAs.
     pub fn problem(&self, host: &str, now: DateTime<Utc>) -> Option<String> {
         verify(&self.chain, Arc::clone(&self.roots), host, now)
             .err()
@@ -129,11 +128,10 @@ impl Certificate {
     }
 }
 
-/// Why brokers that believe `authorities` do not believe one of this DNS name that shows `shown`,
-/// if they do not. They read both when they start: in a rollout, those before it and those after it
-/// must believe each other.
+/// Returns the reason if brokers that trust `authorities` reject the certificate `shown` for
+/// `host`. Brokers read both at startup, so old and new pods in a rollout must trust each other.
 pub fn disbelief(authorities: &str, shown: &str, host: &str, now: DateTime<Utc>) -> Option<String> {
-    let believed = || -> Result<(), String> {
+    let check = || -> Result<(), String> {
         let roots = Arc::new(roots(
             "ca.crt",
             &pem::certificates("ca.crt", authorities.as_bytes())?,
@@ -144,7 +142,7 @@ pub fn disbelief(authorities: &str, shown: &str, host: &str, now: DateTime<Utc>)
             host,
             now,
         ) {
-            // Too old is no matter of whose it is, and a newer one is the way out.
+            // Expiry is not a trust problem, and must not block the rollout of a renewal.
             Ok(())
             | Err(rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
@@ -152,10 +150,10 @@ pub fn disbelief(authorities: &str, shown: &str, host: &str, now: DateTime<Utc>)
             Err(error) => Err(error.to_string()),
         }
     };
-    believed().err()
+    check().err()
 }
 
-/// Never the process's default: there is none where two libraries bring one each.
+/// Avoids the process default, which is unset if two libraries each enable a provider.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -240,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_secret_lacks_is_named() {
+    fn invalid_tls_secret_names_the_file() {
         let (ca, other) = (authority("ca"), authority("other"));
         let (certificate, key) = issued(&ca, HOST);
         let (_, foreign) = issued(&other, HOST);
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_for_a_name_and_for_a_time() {
+    fn hostname_expiry_and_issuer_are_verified() {
         let ca = authority("ca");
         let certificate = read(&ca, HOST, &ca.pem());
         assert_eq!(certificate.problem(HOST, day()), None);
@@ -302,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_changed_in_steps_that_believe_each_other() {
+    fn ca_rotation_steps_trust_each_other() {
         let (old, new) = (authority("old"), authority("new"));
         let both = format!("{}{}", old.pem(), new.pem());
         let steps = [
@@ -343,7 +341,7 @@ mod tests {
         assert!(!shown.contains("PRIVATE"));
     }
 
-    /// A file as people save it: what is changed, and the file.
+    /// Returns common variations of a saved PEM file, each with a description.
     fn as_saved(pem: &str) -> [(&'static str, String); 6] {
         [
             ("line breaks as two characters", pem.replace('\n', "\\n")),
@@ -356,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_beside_the_certificate_stays_where_it_is() {
+    fn private_key_in_certificate_file_is_not_published() {
         let ca = authority("ca");
         let (certificate, key) = issued(&ca, HOST);
         let clean = Certificate::read(
@@ -384,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_brokers_cannot_read_is_refused_without_a_word_of_it() {
+    fn malformed_pem_is_rejected_without_leaking_content() {
         let ca = authority("ca");
         let (certificate, key) = issued(&ca, HOST);
         let read = |certificate: &str, key: &str| {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The token that brokers of one cluster ask for. It is never shown.
+/// The bearer token that the brokers of a cluster require. It is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 

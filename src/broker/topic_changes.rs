@@ -34,7 +34,7 @@ impl Request for CreateTopic<'_> {
 /// Adds partitions.
 pub(super) struct GrowTopic<'a> {
     pub(super) topic: &'a str,
-    /// How many it is to have.
+    /// The desired total.
     pub(super) partitions: u32,
 }
 
@@ -67,8 +67,8 @@ impl Request for AlterTopic<'_> {
     const OPERATION: &'static str = "alter_topic_config";
     const REPEATABLE: bool = false;
 
-    /// Nothing is sent if a key or a value is wrong: the broker stops at the first that is, and
-    /// what came before stays applied (observed on 0.0.22).
+    /// Validates first, because the broker stops at an invalid entry and leaves the earlier ones
+    /// applied (observed on 0.0.22).
     async fn send(&self, connection: &Connection) -> Result<(), Error> {
         for (key, value) in self.entries {
             let refused = |problem| Error::refused(format!("INVALID_CONFIG: {key}: {problem}"));

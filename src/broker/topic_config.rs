@@ -6,9 +6,7 @@
 /// The key of the least number of in-sync replicas that a write needs.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// `retention.ms` of a topic that nobody configured.
 pub(super) const DEFAULT_RETENTION_MS: u64 = 604_800_000;
-/// `segment.bytes` of a topic that nobody configured.
 pub(super) const DEFAULT_SEGMENT_BYTES: u64 = 1_073_741_824;
 
 /// Names of the broker's own directories: it accepts them as topics and mixes the files (observed
@@ -31,13 +29,12 @@ const KEYS: [&str; 8] = [
 /// Longest value of any of them, with room to spare.
 const VALUE_LIMIT: usize = 64;
 
-/// Whether the entry is one that the operator knows. Others are not kept: anybody may run as a
-/// broker, and tell of any number.
+/// Returns true for a known entry. Others are dropped: an untrusted broker may send any number.
 pub(super) fn is_known(key: &str, value: &str) -> bool {
     KEYS.contains(&key) && value.len() <= VALUE_LIMIT
 }
 
-/// Whether the broker takes the name, and should.
+/// Checks that the broker accepts the topic name and that it is not reserved.
 pub fn check_name(topic: &str) -> Result<(), String> {
     if rivven_fsm::cluster::canary::is_reserved(topic) {
         return Err(format!(
@@ -64,7 +61,7 @@ pub fn check_name(topic: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The value as the broker prints it, or what is wrong with it.
+/// Validates a value, and returns it as the broker prints it.
 pub fn check(key: &str, value: &str) -> Result<String, String> {
     let at_least = |least: i64| match value.parse::<i64>() {
         Ok(number) if number >= least => Ok(number.to_string()),

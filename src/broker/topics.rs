@@ -8,18 +8,17 @@ use tokio::time::Instant;
 
 use super::access::BrokerAddress;
 use super::admin::{self, Dashboard, TopicEntry};
-use super::brokers::{Brokers, Known};
+use super::brokers::{BrokerState, Brokers};
 use super::descriptions::{DescribeConfigs, DescribeTopic, DescribeTopics, ListTopics, TopicState};
 use super::error::Error;
 use super::listing::Listing;
-use super::remembered::{Remembered, of};
+use super::remembered::{Cached, of};
 use super::token::Token;
 use super::topic_changes::{AlterTopic, CreateTopic, DeleteTopic, GrowTopic};
 use super::topic_config::{DEFAULT_RETENTION_MS, DEFAULT_SEGMENT_BYTES, MIN_INSYNC_REPLICAS};
 
 impl Brokers {
-    /// The topics, as they were listed for all who ask. `token`: of the admin API, without which a
-    /// broker that runs alone tells less.
+    /// Returns the shared topic listing. A standalone broker reports less without the `token`.
     pub async fn topics(
         &self,
         address: &BrokerAddress,
@@ -30,8 +29,8 @@ impl Brokers {
         let known = self.known(address);
         let mut slot = known.topics.lock().await;
         let failures = match of(slot.as_ref(), container_id) {
-            Some(remembered) if remembered.counts() => return remembered.answer.clone(),
-            Some(remembered) => remembered.failures,
+            Some(cached) if cached.is_valid() => return cached.answer.clone(),
+            Some(cached) => cached.failures,
             None => 0,
         };
         let listing = if replicates {
@@ -40,15 +39,13 @@ impl Brokers {
             self.list_standalone(address, container_id, &known, token)
                 .await
         };
-        let remembered = match listing {
-            Ok(listing) => Remembered::answer(
-                container_id,
-                Ok(Arc::new(listing)),
-                self.shared.listing_counts,
-            ),
-            Err(error) => Remembered::failure(container_id, Err(error), failures),
+        let cached = match listing {
+            Ok(listing) => {
+                Cached::answer(container_id, Ok(Arc::new(listing)), self.shared.listing_ttl)
+            }
+            Err(error) => Cached::failure(container_id, Err(error), failures),
         };
-        slot.insert(remembered).answer.clone()
+        slot.insert(cached).answer.clone()
     }
 
     async fn list_replicated(
@@ -66,12 +63,11 @@ impl Brokers {
         &self,
         address: &BrokerAddress,
         container_id: &str,
-        known: &Known,
+        known: &BrokerState,
         token: Option<&Token>,
     ) -> Result<Listing, Error> {
         let caller = &self.shared.caller;
-        // A short cut and no condition: a broker may have no dashboard, or know another token than
-        // the Secret has by now.
+        // Only an optimization: the broker may have no dashboard, or the token may have changed.
         let dashboard = match token {
             Some(token) => caller
                 .timed("dashboard", admin::dashboard(caller, address, token))
@@ -80,7 +76,7 @@ impl Brokers {
                 .flatten(),
             None => None,
         };
-        known.groups.show(
+        known.groups.set_lags(
             dashboard
                 .as_ref()
                 .map_or(&[][..], |dashboard| &dashboard.consumer_groups),
@@ -89,11 +85,11 @@ impl Brokers {
             topics, timestamp, ..
         }) = dashboard
         else {
-            // Then each topic is asked for by itself.
+            // Each topic is then described individually.
             let names = self.call(address, container_id, &ListTopics).await?;
             return Ok(Listing::of(names.into_iter().map(|name| (name, None))));
         };
-        let clock = timestamp.map(|told| (told, Instant::now()));
+        let clock = timestamp.map(|time| (time, Instant::now()));
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
         let mut configs = self
             .call(address, container_id, &DescribeConfigs(names))
@@ -118,7 +114,7 @@ impl Brokers {
         Ok(listing.with_clock(clock))
     }
 
-    /// The listing that counts, if there is one: for changing it.
+    /// Returns the cached listing, even if it has expired.
     pub(super) async fn listed(&self, address: &BrokerAddress) -> Option<Arc<Listing>> {
         self.known(address)
             .topics
@@ -131,11 +127,11 @@ impl Brokers {
             .cloned()
     }
 
-    /// How a topic is; `None` if there is none of the name. As it was listed, and one that is new
-    /// since, or was changed, is asked for by itself.
+    /// Returns a topic's state, or `None` if it does not exist. Uses the listing, unless the topic
+    /// was created or changed since.
     ///
-    /// `tried`: the operator may have made it. If not, a listing without it will do, old as it is:
-    /// whoever made it since has the broker refuse its creation.
+    /// `tried` means that the operator may have created it. Otherwise a stale listing without the
+    /// topic suffices: if somebody else has created it since, the broker rejects the creation.
     pub async fn describe_topic(
         &self,
         address: &BrokerAddress,
@@ -157,7 +153,7 @@ impl Brokers {
         let state = self
             .call(address, container_id, &DescribeTopic { topic, replicates })
             .await?;
-        Ok(listing.learn(topic, state))
+        Ok(listing.update(topic, state))
     }
 
     /// Creates a topic.
@@ -171,12 +167,12 @@ impl Brokers {
         let outcome = self
             .call(address, container_id, &CreateTopic { topic, partitions })
             .await;
-        self.made(address, topic, &outcome).await;
+        self.created(address, topic, &outcome).await;
         outcome
     }
 
-    /// Creates a topic with its configuration, whose partitions have their replicas where
-    /// `assignments` says, by node id, the leader first. Only the controller's leader takes it.
+    /// Creates a topic with its configuration. `assignments` lists each partition's replicas by
+    /// node id, leader first. Only the controller leader accepts the request.
     pub async fn create_replicated_topic(
         &self,
         address: &BrokerAddress,
@@ -202,10 +198,10 @@ impl Brokers {
         } });
         let outcome = self.propose("create_topic", address, token, &command).await;
         if outcome.as_ref().is_err_and(Error::is_not_leader) {
-            // It was asked as it said that it leads.
+            // The cached health, which named this broker as the leader, is stale.
             *self.known(address).health.lock().await = None;
         }
-        self.made(address, topic, &outcome).await;
+        self.created(address, topic, &outcome).await;
         outcome
     }
 
@@ -251,15 +247,15 @@ impl Brokers {
         outcome
     }
 
-    async fn made(&self, address: &BrokerAddress, topic: &str, outcome: &Result<(), Error>) {
-        // What was deleted of one that was there before is shown again.
+    async fn created(&self, address: &BrokerAddress, topic: &str, outcome: &Result<(), Error>) {
+        // Deleted records of an earlier topic with this name reappear.
         self.known(address).clean().1.remove(topic);
         let Some(listing) = self.listed(address).await else {
             return;
         };
         match outcome {
             Err(error) if !error.is_already_exists() => listing.changed(topic),
-            _ => listing.made(topic),
+            _ => listing.created(topic),
         }
     }
 

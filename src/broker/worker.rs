@@ -1,10 +1,8 @@
-//! The workers of connects: what each says of its connectors, and since when one has not failed any
-//! more.
+//! The connector health that Connect workers report.
 //!
-//! The released worker says "starting" of a connector for ever, and counts how often it failed. So
-//! a connector whose count has just grown may be failing still, and one whose count has stood for
-//! longer than its worker ever waits before it starts it again is running. That the count has stood
-//! is remembered here; a new process takes any failure for a new one.
+//! The released worker always reports a connector as "starting", and counts its failures. A
+//! connector is considered failing until its count has been stable for longer than the worker's
+//! maximum back-off. This is tracked in memory, so a restarted operator treats any failure as new.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,20 +17,17 @@ use super::error::Error;
 use super::secrets::without_logins;
 use super::text::one_line;
 
-/// How long an answer counts. Shorter than the time after which connects are looked at again.
-const COUNTS: Duration = Duration::from_secs(25);
-/// How soon one that did not answer is asked again.
+/// The lifetime of a cached response. Shorter than the requeue interval of a RivvenConnect.
+const TTL: Duration = Duration::from_secs(25);
+/// The delay before a failed request is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long after a failure a connector may be waiting for its next start: the worker waits a
-/// minute at most, and the start may take as long.
-const FAILS_FOR: Duration = Duration::from_secs(150);
-/// How long after its start a worker is not believed that nothing failed: the first attempts may
-/// still be going on.
-const SETTLES_AFTER: u64 = 5;
-/// How many connectors a worker is believed to run.
-const MOST_CONNECTORS: usize = 1000;
+/// A worker restarts a failed connector within a minute, and the start may take another.
+const FAILURE_WINDOW: Duration = Duration::from_secs(150);
+/// A younger worker's report is not trusted, because first attempts may still be running.
+const MIN_UPTIME_SECS: u64 = 5;
+const MAX_CONNECTORS: usize = 1000;
 
-/// What `/health` says.
+/// The body of `/health`.
 #[derive(Debug, Deserialize)]
 pub(super) struct WorkerHealth {
     sources: Vec<ConnectorHealth>,
@@ -47,17 +42,17 @@ struct ConnectorHealth {
     last_error: Option<String>,
 }
 
-/// What one start of a worker answered.
-struct Remembered {
+/// The cached response of one worker container.
+struct Cached {
     container_id: String,
     answer: Answer,
     at: Instant,
-    counts_for: Duration,
-    /// How often each connector had failed when it last failed, and when that was seen.
+    ttl: Duration,
+    /// Each connector's error count, and the time at which it was observed to change.
     failed: BTreeMap<Connector, (u64, Instant)>,
 }
 
-type Slot = Arc<tokio::sync::Mutex<Option<Remembered>>>;
+type Slot = Arc<tokio::sync::Mutex<Option<Cached>>>;
 
 /// The workers, by namespace and Deployment.
 #[derive(Default)]
@@ -83,20 +78,18 @@ impl Workers {
         let mut slot = slot.lock().await;
         let before = slot
             .take()
-            .filter(|remembered| remembered.container_id == container_id);
+            .filter(|cached| cached.container_id == container_id);
         let mut failed = match before {
-            Some(remembered) if remembered.at.elapsed() < remembered.counts_for => {
-                return slot.insert(remembered).answer.clone();
+            Some(cached) if cached.at.elapsed() < cached.ttl => {
+                return slot.insert(cached).answer.clone();
             }
-            before => before
-                .map(|remembered| remembered.failed)
-                .unwrap_or_default(),
+            before => before.map(|cached| cached.failed).unwrap_or_default(),
         };
-        let (answer, counts_for) = match health().await {
+        let (answer, ttl) = match health().await {
             Ok(health)
                 if health
                     .uptime_secs
-                    .is_some_and(|uptime| uptime < SETTLES_AFTER) =>
+                    .is_some_and(|uptime| uptime < MIN_UPTIME_SECS) =>
             {
                 (
                     Answer::Missing {
@@ -105,29 +98,29 @@ impl Workers {
                     RETRY,
                 )
             }
-            Ok(health) => (Answer::Reported(reports(health, &mut failed)), COUNTS),
+            Ok(health) => (Answer::Reported(reports(health, &mut failed)), TTL),
             Err(error) => (
                 Answer::Missing {
-                    why: of_a_worker(error),
+                    why: error_message(error),
                 },
                 RETRY,
             ),
         };
         let (container_id, at) = (container_id.to_owned(), Instant::now());
-        slot.insert(Remembered {
+        slot.insert(Cached {
             container_id,
             answer,
             at,
-            counts_for,
+            ttl,
             failed,
         })
         .answer
         .clone()
     }
 
-    pub(super) fn forget(&self, namespace: &str, is_one: impl Fn(&str) -> bool) {
+    pub(super) fn forget(&self, namespace: &str, matches: impl Fn(&str) -> bool) {
         let mut all = self.0.lock();
-        all.retain(|(home, worker), _| home != namespace || !is_one(worker));
+        all.retain(|(ns, worker), _| ns != namespace || !matches(worker));
     }
 }
 
@@ -142,7 +135,7 @@ fn reports(
     };
     let reports: BTreeMap<_, _> = of(Role::Source, health.sources)
         .chain(of(Role::Sink, health.sinks))
-        .take(MOST_CONNECTORS)
+        .take(MAX_CONNECTORS)
         .map(|(role, connector)| {
             let id = Connector {
                 role,
@@ -153,7 +146,7 @@ fn reports(
             if errors != last.0 {
                 *last = (errors, Instant::now());
             }
-            let failing = errors > 0 && last.1.elapsed() < FAILS_FOR;
+            let failing = errors > 0 && last.1.elapsed() < FAILURE_WINDOW;
             // Drivers quote the URL that they cannot reach.
             let last_error = connector
                 .last_error
@@ -172,8 +165,8 @@ fn reports(
     reports
 }
 
-/// The error in words that do not speak of a broker.
-fn of_a_worker(error: Error) -> String {
+/// Returns the message without the prefix that mentions a broker.
+fn error_message(error: Error) -> String {
     match error {
         Error::Unreachable(words) | Error::Protocol(words) | Error::Refused { words, .. } => words,
         Error::Timeout(limit) => format!("no answer within {limit:?}"),
@@ -204,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connector_fails_until_its_count_has_stood() {
+    async fn connector_is_failing_until_error_count_is_stable() {
         let workers = Workers::default();
         let ask = async |container_id: &str, errors, uptime| {
             let answer = workers
@@ -216,17 +209,17 @@ mod tests {
         tokio::time::advance(RETRY).await;
         assert_eq!(ask("1", 0, 9).await, Some(false));
         assert_eq!(ask("1", 5, 9).await, Some(false), "the answer still counts");
-        tokio::time::advance(COUNTS).await;
+        tokio::time::advance(TTL).await;
         assert_eq!(ask("1", 5, 9).await, Some(true));
-        tokio::time::advance(FAILS_FOR).await;
+        tokio::time::advance(FAILURE_WINDOW).await;
         assert_eq!(ask("1", 6, 9).await, Some(true), "it failed once more");
-        tokio::time::advance(FAILS_FOR).await;
+        tokio::time::advance(FAILURE_WINDOW).await;
         assert_eq!(ask("1", 6, 9).await, Some(false));
         assert_eq!(ask("2", 6, 9).await, Some(true), "another start of it");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_does_not_answer_is_not_believed_to_run() {
+    async fn unreachable_worker_is_reported_missing() {
         let workers = Workers::default();
         let answer = workers
             .ask("ns", "w", "1", async || {
@@ -239,10 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn the_login_in_a_url_is_not_told() {
+    fn url_credentials_in_connector_error_are_redacted() {
         let body = r#"{"sinks":[],"sources":[{"name":"a","errors_count":1,"last_error":"cannot reach postgres://app:p@ss/w@db:5432/x"}]}"#;
         let reports = reports(serde_json::from_str(body).unwrap(), &mut BTreeMap::new());
-        let told = reports.into_values().next().unwrap().last_error.unwrap();
-        assert_eq!(told, "cannot reach postgres://[redacted]@db:5432/x");
+        let error = reports.into_values().next().unwrap().last_error.unwrap();
+        assert_eq!(error, "cannot reach postgres://[redacted]@db:5432/x");
     }
 }

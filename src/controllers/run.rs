@@ -1,14 +1,16 @@
-//! Starts the controllers of every scope and keeps them going. A change of one object makes others
-//! look again, too:
+//! Runs the controllers of every scope. A change of one object also triggers other reconciles:
 //!
-//! | Change | Who looks again |
+//! | Change | Reconciles |
 //! |---|---|
-//! | of a `RivvenCluster` | the cluster; if its phase, its identity or who may refer to it changed, also its retention and the topics, connects, backups and restores that refer to it |
-//! | of a `RivvenTopic` | the topic, unless the operator wrote the change itself; if its access rules changed, also its cluster; if it was deleted, also the other objects about the same topic |
-//! | of a `RivvenConnect`, a `RivvenBackup` or a `RivvenRestore` | itself |
-//! | of an object that the operator made | the cluster, the connect, the backup or the restore in its labels |
-//! | … of a pod, if a broker started | also its cluster's retention, and the topics, connects, backups and restores that refer to the cluster |
-//! | … of a ConfigMap, if access rules were written | also the topics that wait for that |
+//! | `RivvenCluster`, `RivvenConnect`, `RivvenBackup`, `RivvenRestore` | the object |
+//! | a cluster's phase, uid or allowed namespaces; a broker starts | the cluster's dependents |
+//! | `RivvenTopic` | the topic, unless the change is the operator's own write |
+//! | a topic's ACLs | its cluster |
+//! | a `RivvenTopic` is deleted | the other objects that name the same topic |
+//! | an owned object | the owner that its labels name |
+//! | the ACL file in a ConfigMap | the topics that wait for it |
+//!
+//! The dependents of a cluster are its retention, its canary and the objects that refer to it.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -42,15 +44,13 @@ use crate::reconcile::slots::CONCURRENT_RECONCILES;
 use crate::reconcile::{Cached, Context, Reconciled, Reconciler, back_off, forget, reconcile};
 use crate::retention;
 
-/// How often a controller's loop shows that it is alive, and how long it may be silent.
-const BEAT: Duration = Duration::from_secs(5);
-const SILENCE: Duration = Duration::from_mins(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
 
 type Cluster = DeserializeGuard<RivvenCluster>;
 type Task = BoxFuture<'static, ()>;
 
-/// Runs the controllers of `scopes` until `stop`. `context` is given the caches that the watches
-/// fill.
+/// Runs the controllers of `scopes` until `stop`. `context` receives the watch caches.
 pub async fn run(
     client: Client,
     scopes: Vec<Scope>,
@@ -162,7 +162,7 @@ impl Starter {
                 periodic(),
                 |cluster, ctx| retention::reconcile(cluster, ctx).boxed(),
             ),
-            // Without a limit, so that slow brokers delay the check of no other.
+            // No concurrency limit, so that slow brokers do not delay the checks of others.
             self.controller("canaries", 0, periodic(), |cluster, ctx| {
                 canary::reconcile(cluster, ctx).boxed()
             }),
@@ -241,7 +241,9 @@ impl Starter {
                 Arc::clone(&self.ctx),
             );
         let scope = self.scope.0.as_deref().unwrap_or("all namespaces");
-        let heartbeat = self.health.register(format!("{name} of {scope}"), SILENCE);
+        let heartbeat = self
+            .health
+            .register(format!("{name} of {scope}"), HEARTBEAT_TIMEOUT);
         drive(controller, heartbeat).boxed()
     }
 }
@@ -254,18 +256,17 @@ fn changed(changes: &Changes, all: Store<Cluster>) -> Trigger {
     })
 }
 
-/// Polls a controller and beats its heart: a loop that is not polled any more falls silent.
+/// Polls a controller and sends heartbeats, which stop if the task is no longer polled.
 async fn drive<T, E: std::fmt::Display>(
     controller: impl Stream<Item = Result<T, E>>,
     heartbeat: Heartbeat,
 ) {
     let mut controller = std::pin::pin!(controller);
-    let mut tick = tokio::time::interval(BEAT);
+    let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
     loop {
         tokio::select! {
             item = controller.next() => match item {
-                // A reconcile's failure was logged where it happened; a trigger for an object that
-                // is gone is none.
+                // Failed reconciles are already logged, and a trigger for a deleted object is fine.
                 Some(outcome) => if let Err(error) = outcome { debug!(%error, "controller") },
                 None => break,
             },

@@ -105,7 +105,7 @@ impl Triggers {
         })
     }
 
-    /// Yields clusters in batches, once the ACLs that were collected before the change have expired.
+    /// Yields clusters in batches, once the ACLs collected before the change have expired.
     pub(super) fn clusters_with_new_acls(&self) -> Trigger {
         let batch = async |mut changes: broadcast::Receiver<Name>| {
             let mut changed = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! What cannot be read is told: once in the log, and in metrics and readiness as long as it lasts.
+//! Reports unreadable namespaces: once in the log, and in metrics and readiness until they recover.
 
 use std::time::Duration;
 
@@ -9,10 +9,8 @@ use crate::k8s::caches::progress::{Progress, Unreadable, describe_scope};
 use crate::process::health::Health;
 use crate::process::metrics::Metrics;
 
-/// How often it is checked what cannot be read, if no watch tells of a change.
-const LOOK: Duration = Duration::from_secs(5);
-/// How long other watches may take to be refused as well.
-const MOMENT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn report_unreadable_namespaces(
     progress: Progress,
@@ -23,17 +21,17 @@ pub(super) async fn report_unreadable_namespaces(
     loop {
         changes.mark_unchanged();
         if progress.unreadable() != known {
-            // Whoever loses a right in a namespace loses the others in the same moment.
-            sleep(MOMENT).await;
-            let blind = progress.unreadable();
+            // Permissions in a namespace are revoked together, so wait for the other watches.
+            sleep(DEBOUNCE).await;
+            let failing = progress.unreadable();
             let is_among = |all: &[Unreadable], one: &Unreadable| {
                 all.iter().any(|other| other.scope == one.scope)
             };
-            for lost in blind.iter().filter(|one| !is_among(&known, one)) {
+            for lost in failing.iter().filter(|one| !is_among(&known, one)) {
                 error!("{lost}");
             }
-            for back in known.iter().filter(|one| !is_among(&blind, one)) {
-                info!("{} can be read again", describe_scope(&back.scope));
+            for recovered in known.iter().filter(|one| !is_among(&failing, one)) {
+                info!("{} can be read again", describe_scope(&recovered.scope));
             }
             let unread = |one: &Unreadable| {
                 let namespace = one.scope.clone().unwrap_or_default();
@@ -42,9 +40,9 @@ pub(super) async fn report_unreadable_namespaces(
                     .into_iter()
                     .map(move |kind| (namespace.clone(), kind))
             };
-            metrics.unreadable(blind.iter().flat_map(unread));
-            health.set_unreadable(blind.iter().map(Unreadable::to_string).collect());
-            known = blind;
+            metrics.unreadable(failing.iter().flat_map(unread));
+            health.set_unreadable(failing.iter().map(Unreadable::to_string).collect());
+            known = failing;
             progress.wake();
         }
         // A standby that takes over stays ready while it lists.
@@ -53,7 +51,7 @@ pub(super) async fn report_unreadable_namespaces(
         } else if !known.is_empty() {
             health.set_ready(false);
         }
-        // Time alone makes a watch blind, too.
-        let _ = timeout(LOOK, changes.changed()).await;
+        // A watch can also time out, which sends no notification.
+        let _ = timeout(POLL_INTERVAL, changes.changed()).await;
     }
 }

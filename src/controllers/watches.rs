@@ -1,5 +1,5 @@
-//! The watches of one scope. Each fills a cache, and those of objects that the operator made wake
-//! whom a change concerns.
+//! The watches of one scope. Each fills a cache, and a change of an owned object triggers its
+//! owner.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) struct Watches {
     progress: Progress,
     /// Yields the metadata of owned objects that change.
     owned: SelectAll<BoxStream<'static, ObjectMeta>>,
-    /// The owner label of each kind, and the way to its controller.
+    /// The owner label of each kind, and the channel to its controller.
     owners: Vec<(&'static str, UnboundedSender<Name>)>,
 }
 
@@ -81,7 +81,7 @@ impl Watches {
             triggers.push(owners.boxed());
         }
         Watch {
-            events: with_losses(store.clone(), events).boxed(),
+            events: with_missed_deletes(store.clone(), events).boxed(),
             store,
             triggers,
         }
@@ -137,9 +137,9 @@ impl Watches {
     }
 }
 
-/// Tells of what was deleted while the watch was down as of any other deletion: a new listing only
-/// shows what is there.
-fn with_losses<K>(
+/// Adds `Delete` events for objects deleted while the watch was down. A relist does not report
+/// them.
+fn with_missed_deletes<K>(
     reader: Store<K>,
     events: impl Stream<Item = Result<watcher::Event<K>, watcher::Error>> + Send,
 ) -> impl Stream<Item = Result<watcher::Event<K>, watcher::Error>> + Send
@@ -150,7 +150,7 @@ where
     events.flat_map(move |event| {
         let mut lost = Vec::new();
         match &event {
-            // The cache is as it was until the listing is whole.
+            // The store keeps its old content until the list is complete.
             Ok(watcher::Event::Init) => before = reader.state(),
             Ok(watcher::Event::InitDone) => {
                 lost = std::mem::take(&mut before);

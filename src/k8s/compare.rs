@@ -1,8 +1,7 @@
-//! Desired against live: is an object as it is wanted?
+//! Compares desired and live objects.
 //!
-//! Both tests must agree. The hash of the desired object, kept in an annotation of the live one,
-//! shows a field that is wanted no more (a subset comparison cannot see it); the subset comparison
-//! shows what somebody else changed (a hash cannot see it).
+//! Two checks must pass. The hash of the desired object, stored in an annotation of the live one,
+//! detects fields that are no longer desired. The subset comparison detects changes by others.
 
 use std::borrow::Cow;
 
@@ -12,25 +11,25 @@ use sha2::{Digest, Sha256};
 use crate::api::quantity::nanos;
 use crate::names::{ACLS_KEY, REPLACED};
 
-/// Annotation that carries the hash of the object as it was wanted when it was last written.
+/// The annotation with the hash of the desired object at its last write.
 pub const DESIRED_HASH: &str = "rivven.io/desired-hash";
 
-/// What of a ConfigMap is no matter of the spec: the access rules of topics, and what others wrote on
-/// a StatefulSet that is being replaced.
-const BESIDE: [(&str, &str); 2] = [("/data", ACLS_KEY), ("/metadata/annotations", REPLACED)];
+/// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, and the fields that
+/// others set on a StatefulSet that is being replaced.
+const NON_SPEC: [(&str, &str); 2] = [("/data", ACLS_KEY), ("/metadata/annotations", REPLACED)];
 
-/// The object without what is [`MANAGED_SEPARATELY`] or [`BESIDE`].
+/// Returns the object without the fields in [`MANAGED_SEPARATELY`] and [`NON_SPEC`].
 fn comparable(desired: &Value) -> Cow<'_, Value> {
-    let apart = match desired["kind"].as_str() {
+    let ignored = match desired["kind"].as_str() {
         Some("StatefulSet") => MANAGED_SEPARATELY.map(|field| ("/spec", field)),
-        Some("ConfigMap") => BESIDE,
+        Some("ConfigMap") => NON_SPEC,
         _ => return Cow::Borrowed(desired),
     };
-    if apart.iter().all(|place| at(desired, *place).is_none()) {
+    if ignored.iter().all(|place| at(desired, *place).is_none()) {
         return Cow::Borrowed(desired);
     }
     let mut rest = desired.clone();
-    for (part, field) in apart {
+    for (part, field) in ignored {
         if let Some(fields) = rest.pointer_mut(part).and_then(Value::as_object_mut) {
             fields.remove(field);
         }
@@ -42,14 +41,13 @@ fn at<'a>(object: &'a Value, (part, field): (&str, &str)) -> Option<&'a Value> {
     object.pointer(part)?.get(field)
 }
 
-/// Whether a ConfigMap lacks the newest of what is [`BESIDE`] the spec.
+/// Returns whether a ConfigMap differs in the parts that do not come from the spec.
 pub fn is_stale(desired: &Value, live: &Value) -> bool {
     let differs = |place: &(&str, &str)| at(desired, *place) != at(live, *place);
-    desired["kind"] == "ConfigMap" && BESIDE.iter().any(differs)
+    desired["kind"] == "ConfigMap" && NON_SPEC.iter().any(differs)
 }
 
-/// The hash of a desired object, 16 hexadecimal digits. Maps are ordered, so equal objects have
-/// equal hashes.
+/// Hashes a desired object to 16 hex digits. Maps are ordered, so equal objects have equal hashes.
 pub fn hash(desired: &Value) -> String {
     Sha256::digest(comparable(desired).to_string().as_bytes())
         .iter()
@@ -61,46 +59,44 @@ pub fn hash(desired: &Value) -> String {
         })
 }
 
-/// Whether the live object is as wanted. `desired` carries no hash annotation itself.
+/// Returns whether the live object is up to date. `desired` has no hash annotation itself.
 pub fn is_current(desired: &Value, live: &Value) -> bool {
     was_written(desired, live) && is_subset(&comparable(desired), live, false)
 }
 
-/// Whether the live object was last written as it is wanted now.
-fn was_wanted(desired: &Value, live: &Value) -> bool {
+fn hash_matches(desired: &Value, live: &Value) -> bool {
     let recorded = live
         .pointer("/metadata/annotations")
         .and_then(|annotations| annotations.get(DESIRED_HASH));
     recorded.and_then(Value::as_str) == Some(hash(desired).as_str())
 }
 
-/// The same, and its metadata is as it was written.
+/// Returns whether the live object was last written from `desired`, and still has its metadata.
 pub fn was_written(desired: &Value, live: &Value) -> bool {
-    was_wanted(desired, live)
+    hash_matches(desired, live)
         && is_subset(&comparable(desired)["metadata"], &live["metadata"], false)
 }
 
-/// Whether an object that is not as wanted was so until somebody else changed it.
+/// Returns whether an object that differs does so only because somebody else changed it.
 pub fn was_changed_by_others(desired: &Value, live: &Value) -> bool {
-    was_wanted(desired, live) && !is_stale(desired, live)
+    hash_matches(desired, live) && !is_stale(desired, live)
 }
 
-/// Whether everything that `desired` says stands in `live`.
+/// Returns whether `desired` is a subset of `live`.
 pub(crate) fn contains(desired: &Value, live: &Value) -> bool {
     is_subset(desired, live, false)
 }
 
-/// Whether everything that `desired` says stands in `live`. Lists must have the same length: an
-/// element too many is a difference. Nothing, an empty text, an empty list and an empty map are the
-/// same.
+/// Lists must have the same length. Null, an empty string, an empty list and an empty map are
+/// equal.
 fn is_subset(desired: &Value, live: &Value, quantities: bool) -> bool {
     match (desired, live) {
         (Value::Object(desired), Value::Object(live)) => {
-            desired.iter().all(|(key, wanted)| match live.get(key) {
-                // Others may be among them.
-                Some(found) if key == "ownerReferences" => has_owners(wanted, found),
-                Some(found) => is_subset(wanted, found, quantities || holds_quantities(key)),
-                None => is_empty(wanted),
+            desired.iter().all(|(key, value)| match live.get(key) {
+                // The object may have other owners too.
+                Some(found) if key == "ownerReferences" => has_owners(value, found),
+                Some(found) => is_subset(value, found, quantities || holds_quantities(key)),
+                None => is_empty(value),
             })
         }
         (Value::Array(desired), Value::Array(live)) => {
@@ -108,7 +104,7 @@ fn is_subset(desired: &Value, live: &Value, quantities: bool) -> bool {
                 && desired
                     .iter()
                     .zip(live)
-                    .all(|(wanted, found)| is_subset(wanted, found, quantities))
+                    .all(|(value, found)| is_subset(value, found, quantities))
         }
         (Value::String(desired), Value::String(live)) => {
             desired == live || (quantities && same_quantity(desired, live))
@@ -118,19 +114,19 @@ fn is_subset(desired: &Value, live: &Value, quantities: bool) -> bool {
 }
 
 fn has_owners(desired: &Value, live: &Value) -> bool {
-    let stands = |owner: &Value| {
+    let is_present = |owner: &Value| {
         live.as_array()
             .is_some_and(|live| live.iter().any(|found| contains(owner, found)))
     };
     desired
         .as_array()
-        .is_some_and(|desired| desired.iter().all(stands))
+        .is_some_and(|desired| desired.iter().all(is_present))
 }
 
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
-        // The API server leaves out what is empty, such as the value of an environment variable.
+        // The API server omits empty fields, such as the value of an environment variable.
         Value::String(text) => text.is_empty(),
         Value::Array(list) => list.is_empty(),
         Value::Object(map) => map.values().all(is_empty),
@@ -147,8 +143,8 @@ fn same_quantity(desired: &str, live: &str) -> bool {
     nanos(desired).is_some_and(|desired| nanos(live) == Some(desired))
 }
 
-/// The fields of a StatefulSet's spec that an ordinary write leaves as they are: brokers come and
-/// go by steps of their own, and claim templates cannot be changed at all.
+/// The fields of a StatefulSet's spec that an ordinary write preserves: scaling has its own steps,
+/// and claim templates are immutable.
 pub const MANAGED_SEPARATELY: [&str; 2] = ["replicas", "volumeClaimTemplates"];
 
 #[cfg(test)]
@@ -170,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_api_server_leaves_out_as_it_is_empty_is_no_difference() {
+    fn omitted_empty_field_is_not_drift() {
         let desired = json!({"metadata": {}, "spec": {"env": [{"name": "A", "value": ""}]}});
         let live = json!({"metadata": {}, "spec": {"env": [{"name": "A"}]}});
         assert!(is_current(&desired, &written(&desired, live)));
@@ -196,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_wanted_no_more_is_seen_although_the_rest_agrees() {
+    fn removed_field_is_detected_by_the_hash() {
         let before = json!({"metadata": {}, "spec": {"replicas": 1, "extra": true}});
         let live = written(&before, before.clone());
         let desired = json!({"metadata": {}, "spec": {"replicas": 1}});

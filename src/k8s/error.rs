@@ -1,16 +1,16 @@
-//! Why something could not be read.
+//! The errors of observing.
 
 use crate::errors::in_words;
 
-/// Why something could not be read.
+/// A failed read.
 #[derive(Debug, thiserror::Error)]
 pub enum ObserveError {
-    /// The API server refused or did not answer.
+    /// The API server returned an error or did not respond.
     #[error("{asked}: {}", in_words(source))]
     Kubernetes {
-        /// What was asked for, as `StatefulSet default/rivven-x`.
+        /// The requested object, such as `StatefulSet default/rivven-x`.
         asked: String,
-        /// What came of it.
+        /// The client's error.
         source: Box<kube::Error>,
     },
     /// The API server does not know the kind.
@@ -23,13 +23,13 @@ pub enum ObserveError {
         /// The kind.
         kind: &'static str,
     },
-    /// A defect of the operator.
+    /// A bug in the operator.
     #[error("{0}")]
     Internal(String),
 }
 
 impl ObserveError {
-    /// For `map_err` of a request for this object.
+    /// Returns a `map_err` function for a request for this object.
     pub(crate) fn reading(
         kind: &str,
         namespace: &str,
@@ -41,7 +41,7 @@ impl ObserveError {
         }
     }
 
-    /// Why, without what was asked for: where a status names the object beside it.
+    /// Returns the cause without the object's name, for a status that already names it.
     pub(crate) fn cause(&self) -> String {
         match self {
             Self::Kubernetes { source, .. } => in_words(source),
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_asked_for_is_told_with_the_cause() {
+    fn error_names_the_object_and_the_cause() {
         let refused = kube::Error::Service(io::Error::from_raw_os_error(111).into());
         let error = ObserveError::reading("StatefulSet", "default", "rivven-x")(refused);
         assert_eq!(

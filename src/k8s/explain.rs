@@ -1,5 +1,5 @@
-//! Why a pod or a volume is not made. Whoever refuses it tells that in Events alone, so these are
-//! read while something is missing, and only then.
+//! Explains why a pod or a volume is not created. Only Events have the reason, so they are read
+//! while something is missing, and only then.
 
 use std::time::Duration;
 
@@ -16,19 +16,18 @@ use super::redact;
 use crate::memory::{EXPIRY, Events, Memory, Waiting};
 use crate::names;
 
-/// How long something may be missing before anybody is asked why: in every restart a pod is, for a
-/// moment.
+/// The delay before Events are read, because a pod is briefly missing in every restart.
 const GRACE: Duration = Duration::from_secs(3);
-/// How long something must be missing before a refusal counts as lasting: a quota counts a pod that
-/// has just stopped for a while yet, and refuses the one that takes its place.
-const LASTING: Duration = Duration::from_secs(10);
-/// How long the kubelet may take to create a container before its Events are read.
+/// A rejection is permanent only after this long. A quota still counts a stopped pod for a while,
+/// and rejects its replacement.
+const PERMANENT: Duration = Duration::from_secs(10);
+/// The time that the kubelet has to create a container before the pod's Events are read.
 const CREATING: Duration = Duration::from_secs(30);
-/// How soon Events are read again.
-const AGAIN: Duration = Duration::from_secs(10);
+/// The interval at which Events are read.
+const POLL: Duration = Duration::from_secs(10);
 
-/// How the API server says that a rule is against a pod. Whatever else it answers is a fault, of a
-/// webhook for example, and it may admit the same pod a moment later.
+/// The phrases with which the API server rejects a pod by policy. Other errors, such as a failing
+/// webhook, may be transient.
 const REFUSALS: [&str; 3] = ["is forbidden: ", " denied the request", "is invalid: "];
 
 /// The Events about an object for which something has been missing for a while.
@@ -43,7 +42,7 @@ fn record_waiting(memory: &Memory, uid: &str) -> (Duration, Option<Events>) {
         let now = Instant::now();
         let before = state.waiting.take().filter(|w| w.last_seen + EXPIRY > now);
         let (since, events) = before.map_or((now, None), |before| (before.since, before.events));
-        let events = events.filter(|(at, _)| at.elapsed() < AGAIN);
+        let events = events.filter(|(at, _)| at.elapsed() < POLL);
         state.waiting = Some(Box::new(Waiting {
             since,
             last_seen: now,
@@ -63,14 +62,14 @@ pub(crate) fn events_poll_interval(memory: &Memory, seen: &fsm::Observation) -> 
     let set = set.filter(|set| !set.deleting && seen.deletion.is_none())?;
     if !seen.brokers.iter().any(|broker| is_missing(broker, set)) {
         let mut pods = seen.brokers.iter().filter_map(|broker| broker.pod.as_ref());
-        return pods.any(is_creating).then_some(AGAIN);
+        return pods.any(is_creating).then_some(POLL);
     }
     let since = memory.get(&set.uid, |state| Some(state.waiting.as_ref()?.since))?;
     let missing_for = since.elapsed();
-    Some(if missing_for < GRACE { GRACE } else { AGAIN })
+    Some(if missing_for < GRACE { GRACE } else { POLL })
 }
 
-/// Says of each broker that has no pod, or whose volume is not there, why.
+/// Adds the reason to each broker whose pod, container or volume is missing.
 pub(crate) async fn explain_brokers(
     reader: &Reader,
     memory: &Memory,
@@ -148,7 +147,7 @@ async fn explain_missing_pod(
     match events {
         Ok(events) => match why_no_pod(&events, &names::pod(cluster.name, ordinal)) {
             None => fsm::MissingPod::Expected,
-            Some(why) if is_lasting(&why, missing_for) => fsm::MissingPod::Refused { why },
+            Some(why) if is_permanent(&why, missing_for) => fsm::MissingPod::Refused { why },
             Some(why) => fsm::MissingPod::Delayed { why },
         },
         Err(error) => {
@@ -161,7 +160,7 @@ async fn explain_missing_pod(
     }
 }
 
-/// Why the pod of a Job is not made, if the API server refuses it for good.
+/// Returns the reason if the API server permanently rejects the pod of a Job.
 pub(crate) async fn why_no_pod_of_job(
     reader: &Reader,
     memory: &Memory,
@@ -177,11 +176,10 @@ pub(crate) async fn why_no_pod_of_job(
             .is_some_and(|reason| reason.ends_with("Create"))
     })
     .and_then(refusal)
-    .filter(|why| is_lasting(why, explained.missing_for))
+    .filter(|why| is_permanent(why, explained.missing_for))
 }
 
-/// The Events about the object with this uid, for which something is missing. `None`: not for
-/// long enough to ask.
+/// Returns the Events of a waiting object, or `None` during the grace period or when only planning.
 async fn read_events(
     reader: &Reader,
     memory: &Memory,
@@ -215,12 +213,11 @@ const fn is_missing(broker: &fsm::Broker, set: &fsm::StatefulSet) -> bool {
     broker.pod.is_none() && broker.ordinal < set.replicas
 }
 
-/// Whether a pod that has been missing for this long is not made before somebody changes something.
-fn is_lasting(why: &str, missing_for: Duration) -> bool {
-    missing_for >= LASTING && REFUSALS.iter().any(|words| why.contains(words))
+fn is_permanent(why: &str, missing_for: Duration) -> bool {
+    missing_for >= PERMANENT && REFUSALS.iter().any(|text| why.contains(text))
 }
 
-/// Why the last try to make this pod of a StatefulSet failed, if it did.
+/// Returns the error of the last attempt to create this pod of a StatefulSet, if it failed.
 fn why_no_pod(events: &[Event], pod: &str) -> Option<String> {
     let is_about = |event: &Event| {
         event
@@ -241,15 +238,15 @@ fn is_creating(pod: &fsm::Pod) -> bool {
     waits && pod.unschedulable.is_none() && !pod.terminating
 }
 
-/// The newest Warning, unless the pod has made progress since.
+/// Returns the newest Warning, unless the pod has made progress since.
 fn why_no_container(events: &[Event]) -> Option<String> {
     let is_warning = |event: &Event| event.type_.as_deref() == Some("Warning");
-    let counts = |event: &Event| match event.reason.as_deref() {
+    let is_relevant = |event: &Event| match event.reason.as_deref() {
         Some("FailedScheduling") => false,
         Some("SuccessfulAttachVolume" | "Pulling" | "Pulled") => true,
         _ => is_warning(event),
     };
-    let event = newest(events, counts).filter(|event| is_warning(event))?;
+    let event = newest(events, is_relevant).filter(|event| is_warning(event))?;
     Some(format!(
         "{}: {}",
         event.reason.as_ref()?,
@@ -257,7 +254,7 @@ fn why_no_container(events: &[Event]) -> Option<String> {
     ))
 }
 
-/// Why a volume is not made: what failed, or else whom it waits for.
+/// Returns the provisioning error of a volume, or else the provisioner that it waits for.
 fn why_no_volume(events: &[Event]) -> Option<String> {
     let is = |event: &Event, reasons: &[&str]| {
         event
@@ -268,19 +265,19 @@ fn why_no_volume(events: &[Event]) -> Option<String> {
     let failed = newest(events, |event| {
         is(event, &["ProvisioningFailed", "FailedBinding"])
     });
-    let told = failed.or_else(|| newest(events, |event| is(event, &["ExternalProvisioning"])))?;
-    Some(redact::sanitize(told.note.as_deref()?, &[]))
+    let chosen = failed.or_else(|| newest(events, |event| is(event, &["ExternalProvisioning"])))?;
+    Some(redact::sanitize(chosen.note.as_deref()?, &[]))
 }
 
-/// Of two of one second, the later in the list counts.
-fn newest(events: &[Event], is_meant: impl Fn(&Event) -> bool) -> Option<&Event> {
+/// Of two Events in the same second, the later in the list wins.
+fn newest(events: &[Event], filter: impl Fn(&Event) -> bool) -> Option<&Event> {
     events
         .iter()
-        .filter(|event| is_meant(event))
+        .filter(|event| filter(event))
         .max_by_key(|event| time(event))
 }
 
-/// When it was told last. The controllers of Kubernetes use the older fields.
+/// Returns when the Event last occurred. Kubernetes' controllers use the deprecated fields.
 fn time(event: &Event) -> Option<Timestamp> {
     let series = event
         .series
@@ -292,7 +289,7 @@ fn time(event: &Event) -> Option<Timestamp> {
         .or_else(|| event.event_time.as_ref().map(|time| time.0))
 }
 
-/// The words of whoever refuses, without those of the controller that was refused.
+/// Returns the rejection message without the prefix that the controller adds.
 fn refusal(event: &Event) -> Option<String> {
     let note = event.note.as_deref().filter(|_| {
         event
@@ -300,10 +297,10 @@ fn refusal(event: &Event) -> Option<String> {
             .as_deref()
             .is_some_and(|r| r.starts_with("Failed"))
     })?;
-    let words = ["failed error: ", "Error creating: "]
+    let text = ["failed error: ", "Error creating: "]
         .iter()
         .find_map(|before| Some(note.split_once(before)?.1));
-    Some(redact::sanitize(words.unwrap_or(note), &[]))
+    Some(redact::sanitize(text.unwrap_or(note), &[]))
 }
 
 #[cfg(test)]
@@ -321,13 +318,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_try_counts_and_only_the_pod_in_question() {
+    fn missing_pod_is_explained_by_its_latest_event() {
         let failed = event(
             "FailedCreate",
             5,
             &format!("create Pod rivven-x-1 in StatefulSet rivven-x failed error: {QUOTA}"),
         );
-        let made = |second| {
+        let created = |second| {
             event(
                 "SuccessfulCreate",
                 second,
@@ -335,9 +332,9 @@ mod tests {
             )
         };
         let why = |events: &[Event]| why_no_pod(events, "rivven-x-1");
-        assert_eq!(why(&[made(4), failed.clone()]).as_deref(), Some(QUOTA));
+        assert_eq!(why(&[created(4), failed.clone()]).as_deref(), Some(QUOTA));
         assert_eq!(
-            why(&[failed.clone(), made(6)]),
+            why(&[failed.clone(), created(6)]),
             None,
             "it was made since, and is gone for another reason"
         );
@@ -345,15 +342,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_rule_refuses_for_good() {
+    fn only_policy_rejections_are_permanent() {
         let webhook = r#"admission webhook "labels.example.com" denied the request: no label"#;
         let broken = r#"Internal error occurred: failed calling webhook "labels.example.com""#;
-        assert!(is_lasting(QUOTA, LASTING) && is_lasting(webhook, LASTING));
-        assert!(!is_lasting(QUOTA, GRACE) && !is_lasting(broken, LASTING));
+        assert!(is_permanent(QUOTA, PERMANENT) && is_permanent(webhook, PERMANENT));
+        assert!(!is_permanent(QUOTA, GRACE) && !is_permanent(broken, PERMANENT));
     }
 
     #[test]
-    fn what_failed_says_more_of_a_volume_than_whom_it_waits_for() {
+    fn provisioning_failure_takes_precedence_over_waiting() {
         let waits = event(
             "ExternalProvisioning",
             9,

@@ -17,17 +17,16 @@ use super::pod;
 use crate::broker::Brokers;
 use crate::names;
 
-/// What became of a pod.
+/// The outcome of a Job's pod.
 pub(crate) enum Attempt<'a> {
     Running,
     Succeeded(&'a ContainerStateTerminated),
     Failed(Option<&'a ContainerStateTerminated>),
-    /// Whoever drains a node or needs its place ended it. That is no failure.
+    /// The pod was evicted or preempted, which is not a failure.
     Disrupted,
 }
 
-/// The pods of these Jobs, the oldest first. Labels prove nothing: a pod counts if one of the Jobs,
-/// by their uids, controls it.
+/// Returns the pods that the Jobs with these uids control, oldest first. Labels are not trusted.
 pub(crate) fn pods_of_jobs(
     caches: &Caches,
     namespace: &str,
@@ -39,7 +38,7 @@ pub(crate) fn pods_of_jobs(
     pods
 }
 
-/// How much of its work this pod has done, if it can be asked.
+/// Returns the progress of a pod in percent, if it responds.
 pub(crate) async fn read_progress(brokers: &Brokers, pod: Option<&Pod>) -> Option<u8> {
     let address = pod::address(pod?, names::PROGRESS_PORT)?;
     brokers.progress(&address).await
@@ -54,7 +53,7 @@ pub(crate) fn outcome(pod: &Pod) -> Attempt<'_> {
         (Some("Succeeded"), Some(end)) => Attempt::Succeeded(end),
         (Some("Failed"), _) if is_disrupted(pod) => Attempt::Disrupted,
         (Some("Failed"), end) => Attempt::Failed(end),
-        // It has ended, and says nothing of how.
+        // The pod has ended without a termination state.
         (Some("Succeeded"), None) => Attempt::Disrupted,
         _ => Attempt::Running,
     }
@@ -88,7 +87,7 @@ fn is_disrupted(pod: &Pod) -> bool {
         .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True")
 }
 
-/// Whether a Job, as JSON, ended well.
+/// Returns whether a Job has succeeded.
 pub(crate) fn is_complete(job: &Value) -> bool {
     let conditions = job["status"]["conditions"].as_array().into_iter().flatten();
     conditions
@@ -96,8 +95,8 @@ pub(crate) fn is_complete(job: &Value) -> bool {
         .any(|condition| condition["type"] == "Complete" && condition["status"] == "True")
 }
 
-/// How a live Job stands to the desired one, if there are any. It cannot be changed, and another image
-/// is no reason to begin anew: only what it is for is.
+/// Compares a live Job with the desired one, if either exists. A Job is immutable, and is recreated
+/// only if its source changes, not for a new image.
 pub(crate) fn compare_job(
     desired: Option<&Value>,
     live: Option<&Value>,

@@ -31,7 +31,7 @@ impl<'a> ObjectKey<'a> {
     }
 }
 
-/// Namespace, name and uid.
+/// Returns namespace, name and uid.
 pub(crate) fn identity(meta: &ObjectMeta) -> [&str; 3] {
     [&meta.namespace, &meta.name, &meta.uid].map(|part| part.as_deref().unwrap_or_default())
 }

@@ -1,12 +1,11 @@
-//! How full the volumes are, as the kubelets tell.
+//! Reads volume usage from the kubelets.
 //!
-//! The kubelets are asked themselves, as a service account that may read `nodes/stats` and nothing
-//! else. Through the API server it would take `nodes/proxy`, which also allows to run commands in
-//! every pod. And with the operator's own token, whoever rules one node could do all that the
-//! operator may.
+//! Requests go directly to the kubelets, as a service account that can only read `nodes/stats`.
+//! Going through the API server would need `nodes/proxy`, which also allows exec in every pod. And
+//! the operator's own token would give a compromised node all the operator's permissions.
 //!
-//! Where a kubelet is stands in the status of a pod, which others may be able to write. So it has
-//! to show a certificate of the cluster's authority for that address.
+//! A kubelet's address comes from a pod's status, which others may be able to write. So the kubelet
+//! must present a certificate for that address from the cluster's CA.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -38,28 +37,27 @@ use tracing::warn;
 use super::pod;
 use crate::errors::cause;
 
-/// Where a kubelet serves.
+/// The kubelet's HTTPS port.
 pub const PORT: u16 = 10_250;
-/// How often a kubelet is asked: it counts anew once a minute itself.
+/// The interval between requests to a kubelet, which refreshes its stats once a minute.
 pub const POLL_INTERVAL: Duration = Duration::from_mins(1);
-/// How long an answer may take.
-const LIMIT: Duration = Duration::from_secs(10);
-/// How long the very first answer of a kubelet is waited for: a new operator is not to forget for a
-/// moment what the one before it knew. Later ones are fetched beside the work.
-const FIRST_WITHIN: Duration = Duration::from_secs(3);
-/// Figures of that age say nothing any more. A broker that has run for so long has some.
-const OLD: Duration = Duration::from_mins(5);
-/// How large an answer may be, in bytes: some thousand for each pod of the node.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The time to wait for a kubelet's first response, so that a restarted operator does not briefly
+/// report unknown usage. Later responses are fetched in the background.
+const FIRST_WAIT: Duration = Duration::from_secs(3);
+/// Stats expire at this age. A broker that has run this long should have some.
+const TTL: Duration = Duration::from_mins(5);
+/// The maximum size of a response, in bytes. Each pod of the node takes a few thousand.
 const BODY_LIMIT: usize = 16 << 20;
-/// How many are read at once, as each is held in memory.
-const AT_ONCE: usize = 4;
-/// How long a token is valid, in seconds.
+/// Limits concurrent requests, because each response is held in memory.
+const CONCURRENCY: usize = 4;
+/// The lifetime of a token.
 const TOKEN_SECONDS: u16 = 3600;
 
-/// Tells where a kubelet really is.
+/// Maps a node's IP to the address of its kubelet.
 type Map = dyn Fn(IpAddr) -> SocketAddr + Send + Sync;
 
-/// Asks kubelets. Clones share what they know.
+/// A client for kubelet stats. Clones share their cache.
 #[derive(Clone)]
 pub struct Kubelets(Arc<Inner>);
 
@@ -69,30 +67,27 @@ struct Inner {
     tls: TlsConnector,
     map: Box<Map>,
     token: tokio::sync::Mutex<Option<(String, Instant)>>,
-    turns: Semaphore,
+    permits: Semaphore,
     known: Mutex<Known>,
 }
 
 #[derive(Default)]
 struct Known {
     nodes: HashMap<IpAddr, Node>,
-    /// By the uid of the pod and the name of its claim: what was counted under an earlier pod says
-    /// nothing, as the volume may have grown in between.
+    /// By pod uid and claim name. The stats of an earlier pod are stale: the volume may have grown.
     volumes: HashMap<(String, String), (Instant, Figures)>,
 }
 
 struct Node {
-    asked: Instant,
-    /// The last one. There is no other before it has ended: those to nodes that do not answer would
-    /// line up for ever.
-    question: JoinHandle<()>,
-    /// The outcome of the last question. `None`: there is none so far.
+    sent: Instant,
+    /// The last request. Only one runs at a time, or those to unresponsive nodes would pile up.
+    request: JoinHandle<()>,
+    /// The outcome of the last finished request, if any.
     outcome: watch::Sender<Option<Result<(), String>>>,
 }
 
 impl Kubelets {
-    /// Asks as this service account, and believes kubelets that show a certificate of one of
-    /// `authorities` (DER).
+    /// Creates a client that uses this service account and trusts the CAs in `authorities` (DER).
     pub fn new(
         client: Client,
         (namespace, account): (&str, &str),
@@ -103,7 +98,7 @@ impl Kubelets {
         })
     }
 
-    /// The same where kubelets are elsewhere: those of tests.
+    /// Like [`Self::new`], but maps kubelet addresses, for tests.
     #[doc(hidden)]
     pub fn mapped(
         client: Client,
@@ -115,7 +110,7 @@ impl Kubelets {
         for authority in authorities {
             roots.add(CertificateDer::from(authority))?;
         }
-        // Never the process's default: there is none where two libraries bring one each.
+        // The process has no default provider if two libraries each enable one.
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
@@ -126,12 +121,12 @@ impl Kubelets {
             tls: TlsConnector::from(Arc::new(config)),
             map: Box::new(map),
             token: tokio::sync::Mutex::default(),
-            turns: Semaphore::new(AT_ONCE),
+            permits: Semaphore::new(CONCURRENCY),
             known: Mutex::default(),
         })))
     }
 
-    /// How full the volume of this claim is, which this pod uses.
+    /// Returns the usage of a claim that the pod `user` mounts.
     pub(crate) async fn usage(&self, claim: &str, user: Option<&Pod>, now: DateTime<Utc>) -> Usage {
         let running = user.filter(|user| pod::container_id(user).is_some());
         let node = running.and_then(|pod| {
@@ -156,7 +151,7 @@ impl Kubelets {
             .lock()
             .volumes
             .get(&of)
-            .filter(|(at, _)| at.elapsed() < OLD)
+            .filter(|(at, _)| at.elapsed() < TTL)
             .map(|(_, figures)| *figures);
         let since = running
             .and_then(|pod| pod.status.as_ref()?.start_time.as_ref())
@@ -170,7 +165,7 @@ impl Kubelets {
             (Some(figures), _) => return Usage::Known(figures),
             (None, Err(why)) => why,
             (None, Ok(())) if running.is_none() => "its broker does not run".to_owned(),
-            (None, Ok(())) if since.is_some_and(|since| runs_for(since) > OLD) => {
+            (None, Ok(())) if since.is_some_and(|since| runs_for(since) > TTL) => {
                 "the kubelet tells nothing of it, so its storage driver may not either".to_owned()
             }
             (None, Ok(())) => "its broker has just started".to_owned(),
@@ -178,51 +173,51 @@ impl Kubelets {
         Usage::Unknown { why }
     }
 
-    /// The outcome of the last question. The next one is asked when it is time.
+    /// Returns the outcome of the last request, and starts the next one if it is due.
     async fn outcome(&self, node: IpAddr) -> Result<(), String> {
         let mut outcome = {
             let (mut known, now) = (self.0.known.lock(), Instant::now());
             known
                 .nodes
-                .retain(|_, entry| entry.asked + OLD > now || !entry.question.is_finished());
+                .retain(|_, entry| entry.sent + TTL > now || !entry.request.is_finished());
             let entry = known.nodes.get(&node);
             let outcome =
                 entry.map_or_else(|| watch::Sender::new(None), |entry| entry.outcome.clone());
             if entry.is_none_or(|entry| {
-                entry.asked + POLL_INTERVAL <= now && entry.question.is_finished()
+                entry.sent + POLL_INTERVAL <= now && entry.request.is_finished()
             }) {
-                let question = tokio::spawn(self.clone().ask(node, outcome.clone()));
+                let request = tokio::spawn(self.clone().fetch(node, outcome.clone()));
                 known.nodes.insert(
                     node,
                     Node {
-                        asked: now,
-                        question,
+                        sent: now,
+                        request,
                         outcome: outcome.clone(),
                     },
                 );
             }
             outcome.subscribe()
         };
-        match timeout(FIRST_WITHIN, outcome.wait_for(Option::is_some)).await {
+        match timeout(FIRST_WAIT, outcome.wait_for(Option::is_some)).await {
             Ok(Ok(outcome)) => outcome.clone().unwrap_or(Ok(())),
             Ok(Err(_)) | Err(_) => Err(format!("the kubelet of node {node} has not answered yet")),
         }
     }
 
-    async fn ask(self, node: IpAddr, outcome: watch::Sender<Option<Result<(), String>>>) {
-        let answer = match self.0.turns.acquire().await {
-            Ok(_turn) => match timeout(LIMIT, self.0.summary(node)).await {
+    async fn fetch(self, node: IpAddr, outcome: watch::Sender<Option<Result<(), String>>>) {
+        let answer = match self.0.permits.acquire().await {
+            Ok(_permit) => match timeout(TIMEOUT, self.0.summary(node)).await {
                 Ok(answer) => answer,
                 Err(late) => Err(Failure::new(
-                    format!("no answer within {} s", LIMIT.as_secs()),
+                    format!("no answer within {} s", TIMEOUT.as_secs()),
                     late,
                 )),
             },
             Err(closed) => Err(Failure::new("the operator is ending", closed)),
         };
-        let said = match answer {
+        let result = match answer {
             Ok(summary) => {
-                self.0.known.lock().learn(summary, Instant::now());
+                self.0.known.lock().update(summary, Instant::now());
                 Ok(())
             }
             Err(Failure { told, full }) => {
@@ -235,13 +230,13 @@ impl Kubelets {
                 told
             }
         };
-        outcome.send_replace(Some(said));
+        outcome.send_replace(Some(result));
     }
 }
 
 impl Known {
-    fn learn(&mut self, summary: Summary, now: Instant) {
-        self.volumes.retain(|_, (at, _)| *at + OLD > now);
+    fn update(&mut self, summary: Summary, now: Instant) {
+        self.volumes.retain(|_, (at, _)| *at + TTL > now);
         let volumes = |pod: PodVolumes| {
             pod.volume
                 .into_iter()
@@ -272,10 +267,9 @@ impl Known {
     }
 }
 
-/// Why a kubelet could not be asked.
+/// A failed request to a kubelet.
 struct Failure {
-    /// The same words each time that it fails in this way: they stand in a status, which is not to
-    /// be written at every try.
+    /// For the status. It is stable, so that the status is not rewritten at every attempt.
     told: String,
     /// For the log. It may contain the time.
     full: String,
@@ -289,7 +283,7 @@ impl Failure {
         }
     }
 
-    fn of_answer(error: impl Display) -> Self {
+    fn of_http(error: impl Display) -> Self {
         Self::new("its answer cannot be read", error)
     }
 
@@ -320,8 +314,7 @@ impl Failure {
     }
 }
 
-/// What a kubelet tells at `/stats/summary`, as far as volumes are concerned. Any number may be
-/// missing.
+/// The volume stats in a kubelet's `/stats/summary`. Any number may be missing.
 #[derive(Deserialize)]
 struct Summary {
     #[serde(default)]
@@ -369,21 +362,21 @@ impl Inner {
         let stream = TokioIo::new(stream.map_err(|error| Failure::of_tls(&error))?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
             .await
-            .map_err(Failure::of_answer)?;
+            .map_err(Failure::of_http)?;
         let request = Request::get("/stats/summary")
             .header(header::HOST, SocketAddr::new(node, PORT).to_string())
             .header(header::AUTHORIZATION, format!("Bearer {token}"))
             .header(header::CONNECTION, "close")
             .body(Empty::<Bytes>::new())
-            .map_err(Failure::of_answer)?;
+            .map_err(Failure::of_http)?;
         let answer = async {
             let response = sender
                 .send_request(request)
                 .await
-                .map_err(Failure::of_answer)?;
+                .map_err(Failure::of_http)?;
             if response.status() != StatusCode::OK {
                 if response.status() == StatusCode::UNAUTHORIZED {
-                    // The account may have been deleted and made anew since the token was given.
+                    // The account may have been recreated since the token was issued.
                     *self.token.lock().await = None;
                 }
                 return Err(Failure::new(
@@ -394,25 +387,24 @@ impl Inner {
             let body = Limited::new(response.into_body(), BODY_LIMIT)
                 .collect()
                 .await;
-            serde_json::from_slice(&body.map_err(Failure::of_answer)?.to_bytes())
-                .map_err(Failure::of_answer)
+            serde_json::from_slice(&body.map_err(Failure::of_http)?.to_bytes())
+                .map_err(Failure::of_http)
         };
-        // The connection is driven here and not in a task of its own, so that nothing outlives the
-        // question.
+        // The connection is not spawned as a task, so that it cannot outlive the request.
         tokio::pin!(answer);
         tokio::select! {
             answer = &mut answer => answer,
             ended = connection => match ended {
                 Ok(()) => answer.await,
-                Err(error) => Err(Failure::of_answer(error)),
+                Err(error) => Err(Failure::of_http(error)),
             },
         }
     }
 
-    /// A token of the account, used for half the time that it is valid.
+    /// Returns a token of the service account, cached for half its lifetime.
     async fn token(&self) -> Result<String, Failure> {
-        let mut kept = self.token.lock().await;
-        if let Some((token, at)) = kept.as_ref()
+        let mut cached = self.token.lock().await;
+        if let Some((token, at)) = cached.as_ref()
             && at.elapsed() < Duration::from_secs(u64::from(TOKEN_SECONDS) / 2)
         {
             return Ok(token.clone());
@@ -425,7 +417,7 @@ impl Inner {
             spec,
             ..TokenRequest::default()
         };
-        let given = self
+        let issued = self
             .accounts
             .create_token_request(&self.account, &PostParams::default(), &request)
             .await;
@@ -435,12 +427,12 @@ impl Inner {
                 self.account
             )
         };
-        let given = given.map_err(|error| Failure::new(told(), cause(&error)))?;
-        let token = given
+        let issued = issued.map_err(|error| Failure::new(told(), cause(&error)))?;
+        let token = issued
             .status
             .map(|status| status.token)
             .ok_or_else(|| Failure::new(told(), "no status"))?;
-        *kept = Some((token.clone(), Instant::now()));
+        *cached = Some((token.clone(), Instant::now()));
         Ok(token)
     }
 }
@@ -452,8 +444,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn questions_that_are_not_answered_do_not_line_up() {
-        // Nobody gets a token, so no node is spoken to.
+    async fn requests_to_unresponsive_kubelets_do_not_pile_up() {
+        // The token request never completes, so no node is contacted.
         let silent = tower::service_fn(|_: Request<kube::client::Body>| {
             std::future::pending::<
                 Result<http::Response<kube::client::Body>, std::convert::Infallible>,

@@ -1,4 +1,4 @@
-//! The status of an object that cannot be read as its type.
+//! Reads the status of an object that cannot be parsed.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use kube::Resource;
@@ -12,11 +12,11 @@ use super::caches::shallow::Shallow;
 use super::error::ObserveError;
 use super::read::Reader;
 
-/// As much of a status as can be read.
+/// The parts of a status that can be parsed.
 pub struct RecordedStatus {
     /// The object's metadata.
     pub metadata: ObjectMeta,
-    /// The status as it stands.
+    /// The unparsed status.
     pub raw: Value,
     /// Its phase.
     pub phase: Option<Phase>,
@@ -25,8 +25,8 @@ pub struct RecordedStatus {
 }
 
 impl RecordedStatus {
-    /// A stand-in for an object that cannot be read and is being deleted, as its finalizer has to
-    /// be taken off. Nothing is known of its spec, so the defaults count: volumes and topics stay.
+    /// Returns a placeholder for a malformed object that is being deleted, so that its finalizer
+    /// can be removed. Its spec is unknown, so the defaults apply: volumes and topics are retained.
     pub fn stand_in<K>(&self) -> Result<K, ObserveError>
     where
         K: Resource<DynamicType = ()> + DeserializeOwned,
@@ -35,7 +35,7 @@ impl RecordedStatus {
             "apiVersion": K::api_version(&()),
             "kind": K::kind(&()),
             "metadata": self.metadata,
-            // All but clusters must refer to one: to one that cannot be.
+            // All kinds but clusters need a `clusterRef`. The empty name matches no cluster.
             "spec": { "clusterRef": { "name": "" }, "destination": { "url": "" }, "source": { "url": "" } },
             "status": { "phase": self.phase.map(Phase::as_str) },
         });
@@ -43,8 +43,7 @@ impl RecordedStatus {
     }
 }
 
-/// Reads the status of an object that the cache holds as malformed: the API server is asked,
-/// since the cache keeps its metadata only.
+/// Reads a status from the API server, because the cache cannot provide that of a malformed object.
 pub(crate) async fn recorded_status<K>(
     reader: &Reader,
     meta: &ObjectMeta,
@@ -55,11 +54,11 @@ where
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let name = meta.name.as_deref().unwrap_or_default();
     let request = Request::new(K::url_path(&(), Some(namespace))).get(name, &GetParams::default());
-    let answer = match request.map_err(kube::Error::BuildRequest) {
+    let result = match request.map_err(kube::Error::BuildRequest) {
         Ok(request) => reader.client.request(request).await,
         Err(error) => Err(error),
     };
-    let object: Shallow = answer.map_err(ObserveError::reading(&K::kind(&()), namespace, name))?;
+    let object: Shallow = result.map_err(ObserveError::reading(&K::kind(&()), namespace, name))?;
     let raw = object
         .0
         .get("status")

@@ -1,17 +1,16 @@
-//! What is ours in an object that the operator keeps, and what is not.
+//! Merges a desired object into the live one, and preserves the fields that others own.
 //!
-//! Others write there too: people, `kubectl rollout restart`, admission policies, controllers of
-//! load balancers. What they wrote, and the API server kept, stays:
+//! Users, `kubectl rollout restart`, admission policies and load balancer controllers write too.
 //!
-//! | Part of an object | Ours |
+//! | Part of an object | Owned by the operator |
 //! |---|---|
-//! | labels and annotations, of the object and of its pod template | those that are desired, or were when it was last written |
-//! | owners and finalizers | the controller |
-//! | fields of `spec` | those that are desired, and [`AT_TIMES`]; but never [`MANAGED_SEPARATELY`] |
-//! | the pod template | all of it when it is to change. Until then, what others changed beside it stays: each write of it restarts pods |
-//! | the rest, such as `data` | all of it |
+//! | labels and annotations, also of the pod template | those desired now or at the last write |
+//! | owners and finalizers | the controller reference |
+//! | fields of `spec` | the desired ones and [`ALWAYS_OURS`], but never [`MANAGED_SEPARATELY`] |
+//! | the pod template | all, but only once it has to change, because each write restarts pods |
+//! | the rest, such as `data` | all |
 //!
-//! It holds as well where an object is replaced by a new one: [`carry_over`] goes with it.
+//! [`carry_over`] applies these rules to an object that is recreated.
 
 use std::collections::BTreeSet;
 
@@ -20,27 +19,27 @@ use serde_json::{Map, Value, json};
 use super::compare::{DESIRED_HASH, MANAGED_SEPARATELY, contains, hash};
 use crate::names;
 
-/// Fields that are ours although they are not always desired, by kind: the spec stops to ask for
-/// them, or they contradict what is desired. The API server keeps the addresses of a Service
-/// itself, as far as they fit the `ipFamilyPolicy`.
-const AT_TIMES: [(&str, &str); 7] = [
+/// Fields that the operator owns even when it does not set them, by kind: they were removed from
+/// the spec, or conflict with it. The API server itself preserves the addresses of a Service that
+/// fit the `ipFamilyPolicy`.
+const ALWAYS_OURS: [(&str, &str); 7] = [
     ("Deployment", "paused"),
     ("Ingress", "tls"),
     ("PodDisruptionBudget", "minAvailable"),
     ("Service", "clusterIPs"),
     ("Service", "ipFamilies"),
     ("Service", "ipFamilyPolicy"),
-    // `reclaimPolicy` and `scaleInPolicy` of the spec say what becomes of volumes, and nobody else.
+    // Only the spec's `reclaimPolicy` and `scaleInPolicy` decide whether volumes are deleted.
     ("StatefulSet", "persistentVolumeClaimRetentionPolicy"),
 ];
 
-/// Prefixes of the labels and annotations that are the operator's to take away again.
+/// The prefixes of the labels and annotations that the operator may remove.
 const PREFIXES: [&str; 2] = [names::PREFIX, "app.kubernetes.io/"];
 
-/// Prefix of the annotations that are kubectl's, whatever is noted.
+/// The prefix of kubectl's annotations, which are preserved even if recorded as ours.
 const KUBECTL: &str = "kubectl.kubernetes.io/";
 
-/// The desired object with notes of what is ours in it.
+/// Returns the desired object with annotations that record its hashes and its pod metadata keys.
 pub fn with_hashes(desired: &Value) -> Value {
     let mut object = desired.clone();
     let annotations = &mut object["metadata"]["annotations"];
@@ -55,7 +54,7 @@ pub fn with_hashes(desired: &Value) -> Value {
     object
 }
 
-/// The labels and annotations of a pod template that come from the spec.
+/// Returns the keys of a pod template's labels and annotations that come from the spec.
 fn entries(template: &Value) -> String {
     let all = ["labels", "annotations"]
         .into_iter()
@@ -67,18 +66,18 @@ fn entries(template: &Value) -> String {
     keys.into_iter().collect::<Vec<_>>().join(",")
 }
 
-/// The live object, with what is ours as it is desired.
+/// Returns the live object with the operator's fields set as desired.
 pub fn merged(desired: &Value, live: &Value) -> Value {
     let mut object = with_hashes(desired);
     let metadata = &live["metadata"];
     let before = &metadata["annotations"];
-    for (field, note) in [
+    for (field, annotation) in [
         ("labels", names::LABELS),
         ("annotations", names::ANNOTATIONS),
     ] {
-        let noted = before[note].as_str().unwrap_or_default();
+        let owned = before[annotation].as_str().unwrap_or_default();
         object["metadata"][field] =
-            shared(&object["metadata"][field], &metadata[field], Some(noted));
+            merge_map(&object["metadata"][field], &metadata[field], Some(owned));
     }
     let owners = owners(
         &desired["metadata"]["ownerReferences"],
@@ -92,7 +91,7 @@ pub fn merged(desired: &Value, live: &Value) -> Value {
             object["metadata"][field] = value.clone();
         }
     }
-    share_spec(&mut object, live);
+    merge_spec(&mut object, live);
     if let (Some(ours), Some(theirs)) = (
         desired.pointer("/spec/template"),
         live.pointer("/spec/template"),
@@ -102,11 +101,10 @@ pub fn merged(desired: &Value, live: &Value) -> Value {
     object
 }
 
-/// Finalizers that are Kubernetes' own means to delete an object.
+/// The finalizers of Kubernetes' garbage collector.
 const DELETION: [&str; 2] = ["foregroundDeletion", "orphan"];
 
-/// What is left of an object that is to be replaced: all that [`merged`] needs to make the new one,
-/// as if the old one were changed.
+/// Returns the parts of an object that [`merged`] needs to recreate it as if it were updated.
 pub fn carry_over(live: &Value) -> Value {
     let metadata = &live["metadata"];
     let mut annotations = metadata["annotations"].clone();
@@ -139,11 +137,10 @@ pub fn carry_over(live: &Value) -> Value {
     })
 }
 
-/// Labels or annotations: ours, and beside them those that others wrote. `noted`: those that were
-/// ours when the object was last written. An earlier release noted none of pod templates; then only
-/// what is kubectl's is known to be another's.
-fn shared(ours: &Value, live: &Value, noted: Option<&str>) -> Value {
-    let was_ours = |key: &str| noted.is_none_or(|noted| noted.split(',').any(|noted| noted == key));
+/// Merges our labels or annotations with those of others. `owned` lists our keys at the last write.
+/// An earlier release recorded none for pod templates; then only kubectl's are preserved.
+fn merge_map(ours: &Value, live: &Value, owned: Option<&str>) -> Value {
+    let was_ours = |key: &str| owned.is_none_or(|owned| owned.split(',').any(|owned| owned == key));
     let is_ours = |key: &str| {
         !key.starts_with(KUBECTL)
             && (PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || was_ours(key))
@@ -172,7 +169,7 @@ fn owners(ours: &Value, live: &Value) -> Vec<Value> {
     owners
 }
 
-fn share_spec(object: &mut Value, live: &Value) {
+fn merge_spec(object: &mut Value, live: &Value) {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
     let had_ranges = live["metadata"]["annotations"][names::SOURCE_RANGES].is_string();
     let Some(live) = live["spec"].as_object() else {
@@ -181,17 +178,17 @@ fn share_spec(object: &mut Value, live: &Value) {
     let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else {
         return;
     };
-    // Which fields a Service may have depends on its type.
+    // The valid fields of a Service depend on its type.
     let changes_type = kind == "Service"
         && spec
             .get("type")
-            .is_some_and(|wanted| live.get("type") != Some(wanted));
+            .is_some_and(|desired| live.get("type") != Some(desired));
     for (field, value) in live {
-        let is_apart = kind == "StatefulSet" && MANAGED_SEPARATELY.contains(&field.as_str());
+        let is_separate = kind == "StatefulSet" && MANAGED_SEPARATELY.contains(&field.as_str());
         let is_ours = spec.contains_key(field)
-            || AT_TIMES.contains(&(kind.as_str(), field.as_str()))
+            || ALWAYS_OURS.contains(&(kind.as_str(), field.as_str()))
             || (had_ranges && field == "loadBalancerSourceRanges");
-        if is_apart || !(is_ours || changes_type) {
+        if is_separate || !(is_ours || changes_type) {
             spec.insert(field.clone(), value.clone());
         }
     }
@@ -201,13 +198,13 @@ fn template(ours: &Value, live: &Value, before: &Value) -> Value {
     if before[names::TEMPLATE] == hash(ours) && contains(ours, live) {
         return live.clone();
     }
-    let noted = before[names::TEMPLATE]
+    let owned = before[names::TEMPLATE]
         .as_str()
         .map(|_| before[names::POD_METADATA].as_str().unwrap_or_default());
     let mut template = ours.clone();
     for field in ["labels", "annotations"] {
         template["metadata"][field] =
-            shared(&ours["metadata"][field], &live["metadata"][field], noted);
+            merge_map(&ours["metadata"][field], &live["metadata"][field], owned);
     }
     template
 }
@@ -217,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_wrote_stays_and_what_is_ours_no_more_goes() {
+    fn merge_keeps_foreign_fields_and_removes_obsolete_ones() {
         let owner = json!({ "uid": "o", "controller": true });
         let desired = json!({
             "kind": "Service",
@@ -286,7 +283,7 @@ mod tests {
             (&json!({ "image": "b" }), &json!(5))
         );
 
-        // Written by an earlier release, which noted nothing of it.
+        // Written by an earlier release, which did not record the keys.
         live["metadata"]["annotations"] = json!({ DESIRED_HASH: "old" });
         let annotations = json!({ "of-the-spec": "1", "kubectl.kubernetes.io/restartedAt": "now" });
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The metadata of an object: the operator's own, and beside it what the spec has the object carry.
+//! Renders object metadata: the operator's own, and the labels and annotations from the spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use crate::api::InheritedMetadata;
 use crate::names;
 
-/// Whose an object is.
+/// The custom resource that owns an object.
 pub(crate) struct Owner<'a> {
     /// The kind of the custom resource.
     pub kind: &'a str,
@@ -18,11 +18,11 @@ pub(crate) struct Owner<'a> {
     pub namespace: &'a str,
     /// Its uid.
     pub uid: &'a str,
-    /// What its spec has every object carry.
+    /// The labels and annotations that all its objects inherit.
     pub inherited: &'a InheritedMetadata,
 }
 
-/// The metadata of the object `name` with these `labels` of the operator's.
+/// Returns the metadata of the object `name`, with the operator's `labels`.
 pub(crate) fn of(owner: &Owner<'_>, name: &str, labels: &BTreeMap<String, String>) -> Value {
     let mut metadata = json!({
         "name": name,
@@ -51,13 +51,13 @@ pub(crate) fn annotate(metadata: &mut Value, annotations: &BTreeMap<String, Stri
     add(metadata, ("annotations", names::ANNOTATIONS), annotations);
 }
 
-/// Adds entries of the spec, and notes which those are: what others put on an object stays, and
-/// what the spec has no more must be known to be its own.
-fn add(metadata: &mut Value, (field, note): (&str, &str), entries: &BTreeMap<String, String>) {
+/// Adds entries of the spec and records their keys, so that they can later be removed without
+/// touching the entries of others.
+fn add(metadata: &mut Value, (field, index): (&str, &str), entries: &BTreeMap<String, String>) {
     if entries.is_empty() {
         return;
     }
-    let before = metadata["annotations"][note]
+    let before = metadata["annotations"][index]
         .as_str()
         .unwrap_or_default()
         .to_owned();
@@ -66,10 +66,10 @@ fn add(metadata: &mut Value, (field, note): (&str, &str), entries: &BTreeMap<Str
         metadata[field][key] = json!(value);
         keys.insert(key);
     }
-    metadata["annotations"][note] = json!(keys.into_iter().collect::<Vec<_>>().join(","));
+    metadata["annotations"][index] = json!(keys.into_iter().collect::<Vec<_>>().join(","));
 }
 
-/// The metadata of the pods of a Job, and of Jobs that a CronJob makes.
+/// Returns the metadata for the pods of a Job, and for the Jobs of a CronJob.
 pub(crate) fn of_job_pods(inherited: &InheritedMetadata, own: &BTreeMap<String, String>) -> Value {
     let mut labels = inherited.labels.clone();
     labels.extend(own.clone());
@@ -80,7 +80,7 @@ pub(crate) fn of_job_pods(inherited: &InheritedMetadata, own: &BTreeMap<String, 
     metadata
 }
 
-/// Labels or annotations of pods: what every object carries, then what the spec says of pods.
+/// Returns the labels or annotations of pods. `of_pods` overrides `inherited`.
 pub(crate) fn of_pods(
     inherited: &BTreeMap<String, String>,
     of_pods: &BTreeMap<String, String>,
@@ -92,7 +92,7 @@ pub(crate) fn of_pods(
         .collect()
 }
 
-/// 16 hexadecimal digits.
+/// Hashes `parts` to 16 hex digits.
 pub(crate) fn hash(parts: &[&[u8]]) -> String {
     use std::fmt::Write;
     let mut digest = Sha256::new();

@@ -1,4 +1,4 @@
-//! Tells whether a live object belongs to a custom resource, and whether it is up to date.
+//! Checks whether a live object belongs to a custom resource, and whether it is up to date.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
@@ -14,8 +14,7 @@ pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
     owners.any(|owner| owner.controller == Some(true) && owner.uid == uid)
 }
 
-/// As [`presence()`], but what the API server alters each time it is written is as good as
-/// wanted.
+/// Like [`presence()`], but a mutation that the API server applies to every write is not drift.
 pub(crate) fn compare_object(
     memory: &Memory,
     desired: &Value,
@@ -32,12 +31,12 @@ pub(crate) fn compare_object(
     }
 }
 
-/// Whether an object is controlled by another than the one with this uid, or by none.
+/// Returns whether an object has no controller, or one with another uid.
 pub(crate) fn is_foreign(live: &Value, uid: &str) -> bool {
     matches!(ownership(live, uid), Presence::Foreign { .. })
 }
 
-/// How a live object stands to the desired one.
+/// Compares a live object with the desired one.
 pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
     let Some(live) = live else {
         return Presence::Missing;
@@ -55,8 +54,7 @@ pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Pres
     }
 }
 
-/// Whose an object is. Its ownerReference has to name this uid as the controller: a label or a name
-/// proves nothing.
+/// Checks that an object's controller reference has this uid. Labels and names are not trusted.
 pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
     let owners = live
         .pointer("/metadata/ownerReferences")

@@ -12,7 +12,7 @@ pub(crate) struct Permits {
     namespaces: Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
-/// Returned when it is dropped.
+/// Released when it is dropped.
 pub(crate) struct Permit {
     _held: [Option<OwnedSemaphorePermit>; 2],
 }
@@ -36,7 +36,7 @@ impl Permits {
 
     fn of(&self, namespace: &str) -> Arc<Semaphore> {
         let mut all = self.namespaces.lock();
-        // Those that nobody holds or waits for.
+        // Drop the semaphores that nobody holds or waits for.
         all.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
         let own = all.entry(namespace.to_owned());
         Arc::clone(own.or_insert_with(|| Arc::new(Semaphore::new(1))))

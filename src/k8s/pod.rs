@@ -1,4 +1,4 @@
-//! A pod, a volume claim and a StatefulSet as the plain facts that decisions need.
+//! Converts pods, volume claims and `StatefulSets` to the observations that decisions need.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,16 @@ use crate::api::quantity::bytes;
 use crate::broker::BrokerAddress;
 use crate::names;
 
-/// Label of a claim by which deployment tools find what belongs to an application.
+/// The label by which deployment tools find the claims of an application.
 pub const APPLICATION: &str = "app.kubernetes.io/instance";
 
-/// Label of a pod: the revision of its StatefulSet that it was made from.
+/// The label with the StatefulSet revision that a pod was created from.
 pub const REVISION: &str = "controller-revision-hash";
 
 /// Annotation that `kubectl rollout restart` puts on a pod template, and so on pods.
 pub const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
 
-/// Where a pod answers by HTTP on this port.
+/// Returns the plain HTTP address of a pod on this port.
 pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
     Some(BrokerAddress {
         namespace: pod.namespace()?,
@@ -39,7 +39,7 @@ pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
     })
 }
 
-/// The facts of a broker's pod.
+/// Returns the observation of a broker's pod.
 pub fn facts(pod: &Pod) -> fsm::Pod {
     let status = pod.status.as_ref();
     let container = container_status(pod);
@@ -81,12 +81,12 @@ pub fn facts(pod: &Pod) -> fsm::Pod {
         failed: status
             .filter(|s| s.phase.as_deref() == Some("Failed"))
             .map(|s| {
-                let words: Vec<&str> = [&s.reason, &s.message]
+                let text: Vec<&str> = [&s.reason, &s.message]
                     .into_iter()
                     .flatten()
                     .map(String::as_str)
                     .collect();
-                words.join(": ")
+                text.join(": ")
             }),
         container: container
             .and_then(|c| c.state.as_ref())
@@ -96,15 +96,14 @@ pub fn facts(pod: &Pod) -> fsm::Pod {
     }
 }
 
-/// The container's id, which tells one start of the broker from another. `None` while the container
-/// does not run.
+/// Returns the id of the running container, which changes with every restart.
 pub fn container_id(pod: &Pod) -> Option<&str> {
     let container = container_status(pod)?;
     container.state.as_ref()?.running.as_ref()?;
     container.container_id.as_deref()
 }
 
-/// When the running container started.
+/// Returns when the running container started.
 pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
     let running = container_status(pod)?.state.as_ref()?.running.as_ref()?;
     running.started_at.as_ref().map(time)
@@ -159,7 +158,7 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     })
 }
 
-/// The facts of a broker's volume claim. It is the cluster's if it carries the cluster's uid.
+/// Returns the observation of a claim. It belongs to the cluster whose uid is in its label.
 pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
     let capacity = claim
         .status
@@ -194,12 +193,10 @@ pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
     }
 }
 
-/// The facts of a cluster's StatefulSet, but for what only its specs tell: what its brokers ran
-/// well on, and what they lack.
+/// Returns the observation of a StatefulSet, except `proven` and `outdated`, which need its specs.
 pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
     let (spec, status) = (set.spec.as_ref(), set.status.as_ref());
-    // Before the controller has seen the last change, its status says nothing of the revision that
-    // pods are to have.
+    // The update revision is stale until the controller has observed the current generation.
     let caught_up = status.and_then(|status| status.observed_generation) >= set.metadata.generation;
     let revision = status.and_then(|status| status.update_revision.clone());
     let template = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
@@ -217,7 +214,7 @@ pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
     }
 }
 
-/// The size in bytes that a claim asks for.
+/// Returns the requested size in bytes.
 fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
     storage(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref())
 }
@@ -226,14 +223,14 @@ fn storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<u64> {
     bytes(&resources?.get("storage")?.0)
 }
 
-/// The time that is noted on a claim.
+/// Parses the time in an annotation.
 fn instant(claim: &PersistentVolumeClaim, annotation: &str) -> Option<DateTime<Utc>> {
-    let noted = DateTime::parse_from_rfc3339(claim.annotations().get(annotation)?);
-    noted.ok().map(|noted| noted.to_utc())
+    let parsed = DateTime::parse_from_rfc3339(claim.annotations().get(annotation)?);
+    parsed.ok().map(|parsed| parsed.to_utc())
 }
 
-/// How far a claim's growth is. The older condition tells of a file system, the newer status of
-/// what cannot be done.
+/// Returns the state of a volume expansion. Conditions report errors and a pending file system
+/// resize; the newer `allocatedResourceStatuses` reports that it is infeasible.
 fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
     let Some(status) = &claim.status else {
         return fsm::Resize::NotReported;
@@ -258,13 +255,13 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
         .clone()
         .find(|status| status.ends_with("Infeasible") || status.ends_with("Failed"));
     if error.is_some() || infeasible.is_some() {
-        let words = error
+        let text = error
             .and_then(|condition| condition.message.clone())
-            .filter(|words| !words.is_empty());
-        let why = words
+            .filter(|text| !text.is_empty());
+        let why = text
             .or_else(|| infeasible.cloned())
             .unwrap_or_else(|| "the storage reports an error".to_owned());
-        // The condition alone also stands there between two attempts.
+        // The condition alone is also set between two attempts.
         return if infeasible.is_some() {
             fsm::Resize::Failed { why }
         } else {
@@ -281,7 +278,7 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
     }
 }
 
-/// Kubernetes' time as ours.
+/// Converts a Kubernetes time, to the second.
 pub fn time(time: &Time) -> DateTime<Utc> {
     DateTime::from_timestamp(time.0.as_second(), 0).unwrap_or_default()
 }

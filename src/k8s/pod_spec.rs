@@ -1,4 +1,4 @@
-//! What brokers and workers have in common.
+//! Renders the parts that brokers and workers have in common.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::metadata::label;
 use crate::api::SecurityContextSpec;
 
-/// What Pod Security "restricted" asks of a pod, with the user and group of the spec, unless
-/// the platform assigns them.
+/// Returns a security context for Pod Security "restricted", with the user and group of the spec
+/// unless the platform assigns them.
 pub(crate) fn security_context(ids: &SecurityContextSpec) -> Value {
     let mut context =
         json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
@@ -21,8 +21,7 @@ pub(crate) fn security_context(ids: &SecurityContextSpec) -> Value {
     context
 }
 
-/// Constraints as the spec has them. One without a selector counts no pod and spreads nothing: it
-/// gets that of the pods.
+/// Returns the constraints with `selector` as the default, because one without it matches no pod.
 pub(crate) fn spread(
     constraints: &[TopologySpreadConstraint],
     selector: &BTreeMap<String, String>,
@@ -36,7 +35,7 @@ pub(crate) fn spread(
     constraints
 }
 
-/// A `ServiceMonitor`. `labels`: those by which Prometheus selects it.
+/// Returns a `ServiceMonitor` with the `labels` by which Prometheus selects it.
 pub(crate) fn service_monitor(
     mut metadata: Value,
     labels: &BTreeMap<String, String>,

@@ -13,17 +13,17 @@ use super::error::ObserveError;
 use super::key::{Namespaced, identity};
 use super::read_cache::ReadCache;
 
-/// Where workers and their ledger are read.
+/// The source from which an observation reads objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// In the caches. Each of them may show a past of its own.
+    /// The watch caches, each of which may lag by a different amount.
     Cached,
-    /// At the API server.
+    /// The API server.
     Newest,
 }
 
-/// Reads what the caches do not have. The watches show only objects with the operator's label, and
-/// a foreign object with the name of one of ours need not have it.
+/// Reads objects that the caches lack. The watches select by the operator's label, which a foreign
+/// object with a conflicting name need not have.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub client: Client,
@@ -88,7 +88,7 @@ impl Reader {
         match api.get(name).await {
             Ok(found) => Ok(Some(json!(found))),
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                // The answer names the missing object only if its kind is installed.
+                // The response names the missing object only if its kind is installed.
                 if status.details.is_some_and(|of| !of.name.is_empty()) {
                     return Ok(None);
                 }

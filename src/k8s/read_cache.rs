@@ -1,5 +1,5 @@
-//! What was read by name, within a memory budget. No watch shows Secrets, users' `ConfigMaps`, or
-//! kinds that are not Kubernetes' own, and reading them at each reconcile would load the API server.
+//! Caches objects that are read by name, within a memory budget. Secrets, users' `ConfigMaps` and
+//! third-party kinds are not watched, and reading them at each reconcile would load the API server.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// How long an entry counts. Then its object is read again, so that a change or a deletion is seen.
+/// Entries expire at this age, so that changes and deletions are observed.
 pub(crate) const MAX_AGE: Duration = Duration::from_mins(5);
 /// The memory for all entries, and for those of one namespace, in bytes.
 const TOTAL: usize = 16 << 20;
 const PER_NAMESPACE: usize = TOTAL / 4;
-/// What an entry of a map or list takes beside its text, in bytes.
+/// The memory of a map or list entry besides its text, in bytes.
 pub(crate) const OVERHEAD: usize = 128;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -27,7 +27,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// Of an entry that the objects of a namespace share.
+    /// Returns the key of an entry that the objects of a namespace share.
     pub(crate) fn shared(namespace: &str, what: impl Into<String>) -> Self {
         Self {
             namespace: namespace.to_owned(),
@@ -117,7 +117,7 @@ fn evict(entries: &mut HashMap<Key, Entry>, budget: usize, count: impl Fn(&Key) 
     }
 }
 
-/// About how much memory an object takes, keys included.
+/// Estimates the memory that an object takes, keys included.
 pub(crate) fn memory_of(value: &Value) -> usize {
     OVERHEAD
         + match value {

@@ -1,52 +1,52 @@
-//! What others say, fit for a status: short, without control characters, without secrets.
+//! Prepares external text for a status: truncated, without control characters and without secrets.
 
 use crate::broker::without_secrets;
 
-/// How many characters are kept of what somebody says.
-const CHARACTERS: usize = 600;
-/// How many characters are kept of a log.
-const OF_A_LOG: usize = 200;
-/// Words after which a value is taken out.
+/// The maximum length of a message, in characters.
+const MAX_MESSAGE: usize = 600;
+/// The maximum length of a log excerpt, in characters.
+const MAX_LOG: usize = 200;
+/// The words after which a value is redacted.
 const SECRETS: [&str; 5] = ["token", "password", "secret", "authorization", "bearer"];
-/// How programs begin to say what ended them.
+/// The markers of an error in a log line.
 const FAILURES: [&str; 6] = ["ERROR", "FATAL", "panicked at", "Error:", "error:", "fatal"];
-/// The levels of lines that say nothing of an end.
-const CHATTER: [&str; 4] = ["TRACE", "DEBUG", "INFO", "WARN"];
+/// The log levels that do not explain an exit.
+const ROUTINE: [&str; 4] = ["TRACE", "DEBUG", "INFO", "WARN"];
 
-/// What a log says of the end of its program: the last failure, with the lines that belong to it. A
-/// program that was killed says nothing of it, and what it was busy with explains nothing.
+/// Returns the last error in a log, with its continuation lines. A killed program logs no error,
+/// and its routine lines would explain nothing.
 pub(crate) fn last_error(log: &str) -> String {
     let lines: Vec<String> = log
         .lines()
         .map(plain)
         .filter(|line| !line.is_empty())
         .collect();
-    let is_chatter = |line: &&String| line.split(' ').take(3).any(|word| CHATTER.contains(&word));
+    let is_routine = |line: &&String| line.split(' ').take(3).any(|word| ROUTINE.contains(&word));
     let is_failure =
-        |line: &String| FAILURES.iter().any(|start| line.contains(start)) && !is_chatter(&line);
+        |line: &String| FAILURES.iter().any(|start| line.contains(start)) && !is_routine(&line);
     let from = lines
         .iter()
         .rposition(is_failure)
-        .or_else(|| lines.iter().rposition(|line| !is_chatter(&line)));
-    let belongs = |line: &&String| !is_chatter(line) && !line.starts_with("note: run with");
+        .or_else(|| lines.iter().rposition(|line| !is_routine(&line)));
+    let belongs = |line: &&String| !is_routine(line) && !line.starts_with("note: run with");
     let words: Vec<&str> = lines[from.unwrap_or(lines.len())..]
         .iter()
         .filter(belongs)
         .map(String::as_str)
         .collect();
     let clean = redact(&words.join(" | "), &[]);
-    if clean.chars().count() <= OF_A_LOG {
+    if clean.chars().count() <= MAX_LOG {
         return clean;
     }
-    let cut: String = clean.chars().take(OF_A_LOG).collect();
-    // No word in part: of half a secret nobody could tell that it is one.
+    let cut: String = clean.chars().take(MAX_LOG).collect();
+    // Cut between words, because half a secret could not be recognised as one.
     let whole = cut
         .rsplit_once([' ', ',', '"'])
         .map_or("", |(whole, _)| whole);
     format!("{whole} …")
 }
 
-/// A log line without its time and without the colours of a terminal.
+/// Strips the timestamp and ANSI colours from a log line.
 fn plain(line: &str) -> String {
     let mut parts = line.split('\u{1b}');
     let first = parts.next().unwrap_or_default().to_owned();
@@ -68,14 +68,12 @@ fn plain(line: &str) -> String {
     }
 }
 
-/// The words without these values and without what looks like a secret, and no longer than a status
-/// takes.
+/// Redacts `values` and anything that looks like a secret, and truncates the text for a status.
 pub(crate) fn sanitize(words: &str, values: &[String]) -> String {
-    redact(words, values).chars().take(CHARACTERS).collect()
+    redact(words, values).chars().take(MAX_MESSAGE).collect()
 }
 
-/// The text without these values, and without what follows the name of a secret: in `key=value`,
-/// `key: value` and `Bearer value`.
+/// Redacts `values`, and secrets of the forms `key=value`, `key: value` and `Bearer value`.
 fn redact(text: &str, values: &[String]) -> String {
     let text = without_secrets(text, values);
     let mut hide_next = false;
@@ -112,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_taken_out() {
+    fn secrets_are_redacted() {
         assert_eq!(
             redact("RIVVEN_CLUSTER_AUTH_TOKEN=abc failed", &[]),
             "RIVVEN_CLUSTER_AUTH_TOKEN=[redacted] failed"
@@ -170,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_no_half_of_a_word() {
+    fn log_is_truncated_at_a_word_boundary() {
         assert_eq!(
             last_error(&"x".repeat(5000)),
             " …",
@@ -178,9 +176,9 @@ mod tests {
         );
         let cut = last_error(&format!(
             "{} url=https://hooks/s3cret",
-            "x".repeat(OF_A_LOG - 12)
+            "x".repeat(MAX_LOG - 12)
         ));
-        assert_eq!(cut, format!("{} …", "x".repeat(OF_A_LOG - 12)));
+        assert_eq!(cut, format!("{} …", "x".repeat(MAX_LOG - 12)));
         assert_eq!(
             last_error("login failed: password=hunter2"),
             "login failed: password=[redacted]"

@@ -1,10 +1,9 @@
-//! What must be remembered of a custom resource: its annotations [`REMEMBERED`], of which
-//! `status.remembered` has a copy.
+//! Persists state in the annotations [`REMEMBERED`], with a copy in `status.remembered`.
 //!
-//! Each place can lose them. The status may be cleared. `kubectl replace`, and with it Argo CD's
-//! `Replace=true` and `helm --force`, takes off every annotation that the file does not have, and
-//! the finalizer with them. So where the finalizer is missing, the copy fills in what is missing.
-//! Where it is there, the annotations alone count: somebody may have taken one off on purpose.
+//! Either can be lost. The status may be cleared. `kubectl replace`, Argo CD's `Replace=true` and
+//! `helm --force` remove the finalizer and every annotation that the manifest lacks. So if the
+//! finalizer is missing, missing annotations are restored from the copy. Otherwise only the
+//! annotations count, because a user may have removed one on purpose.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +16,13 @@ fn keys() -> impl Iterator<Item = &'static str> {
     REMEMBERED.into_iter().chain([CANARY])
 }
 
-/// Those of these annotations that must be remembered.
+/// Returns the annotations that are copied to the status.
 pub fn of(annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
     keys().filter_map(entry).collect()
 }
 
-/// Gives an object, as it was read, the annotations back that somebody replaced.
+/// Restores, in memory, the annotations that a replace has removed.
 pub(crate) fn restore(object: &mut Value) {
     let finalizers = object
         .pointer("/metadata/finalizers")
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copy_counts_where_the_finalizer_is_gone_too() {
+    fn annotations_are_restored_only_without_finalizer() {
         let object = |finalizers: &[&str], annotations: Value| {
             let remembered =
                 json!({ "rivven.io/formed": "u", "rivven.io/moves": "m", "of/somebody": "1" });

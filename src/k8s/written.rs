@@ -1,5 +1,4 @@
-//! Tracks our own writes to owned objects: whether the caches have them yet, and whether an admission
-//! policy mutated them.
+//! Tracks our writes to owned objects: whether they are cached yet, and were mutated on admission.
 
 use std::time::Duration;
 
@@ -10,12 +9,11 @@ use super::caches::Caches;
 use super::compare;
 use crate::memory::{Memory, PendingWrite};
 
-/// How long a write may be missing in a cache. After that, somebody has deleted the object, or a
-/// watch is down or behind, as when others write much. Then a change is not held up any longer: the
-/// API server refuses what is written from an outdated version.
-const SHOWN_WITHIN: Duration = Duration::from_secs(1);
+/// The time to wait for a write to reach the cache. After that, the object was deleted or the watch
+/// is down or lagging. Proceeding is safe, because the API server rejects stale writes.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Records the API server's answer to a write.
+/// Records the API server's response to a write.
 pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
     let (owner, [kind, name]) = identify(desired);
     let text = |field| written["metadata"][field].as_str().unwrap_or_default();
@@ -41,7 +39,7 @@ pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
 pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool {
     let is_pending = |write: &PendingWrite| {
         let cached = caches.version(&write.kind, &write.namespace, &write.name);
-        cached.is_some_and(|cached| cached < write.version) && write.at.elapsed() < SHOWN_WITHIN
+        cached.is_some_and(|cached| cached < write.version) && write.at.elapsed() < CACHE_TIMEOUT
     };
     let pending = memory.get(owner, |state| {
         state.pending_writes.retain(is_pending);
@@ -66,15 +64,15 @@ fn identify(desired: &Value) -> (&str, [String; 2]) {
     (owner.unwrap_or_default(), object)
 }
 
-/// Changes with everything that is written but a status, where the API server counts that.
+/// Returns the uid and the generation, which ignores status writes, or else the resource version.
 fn revision(object: &Value) -> Value {
     let metadata = &object["metadata"];
-    let counted = if metadata["generation"].is_null() {
+    let version = if metadata["generation"].is_null() {
         &metadata["resourceVersion"]
     } else {
         &metadata["generation"]
     };
-    json!([metadata["uid"], counted])
+    json!([metadata["uid"], version])
 }
 
 #[cfg(test)]
@@ -99,25 +97,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_write_is_awaited_until_the_cache_shows_it_or_cannot() {
         let (memory, mut caches) = (Memory::default(), Caches::default());
-        let (store, mut shows) = reflector::store::<ConfigMap>();
+        let (store, mut writer) = reflector::store::<ConfigMap>();
         caches.config_maps.add(None, store);
         let mut show = |version| {
             let object = serde_json::from_value(map("a", version)).unwrap();
-            shows.apply_watcher_event(&watcher::Event::Apply(object));
+            writer.apply_watcher_event(&watcher::Event::Apply(object));
         };
         show(9);
         assert!(are_cached(&memory, &caches, "owner"));
-        let mut made = map("a", 10);
-        made["metadata"]["ownerReferences"][0]["uid"] = json!("of somebody else");
-        record(&memory, &map("a", 9), &made);
+        let mut stored = map("a", 10);
+        stored["metadata"]["ownerReferences"][0]["uid"] = json!("of somebody else");
+        record(&memory, &map("a", 9), &stored);
         assert!(!are_cached(&memory, &caches, "owner"));
         show(10);
         assert!(are_cached(&memory, &caches, "owner"));
 
-        // Somebody has deleted it before the watch told of it.
+        // The object was deleted before the watch reported it.
         record(&memory, &map("b", 0), &map("b", 11));
         assert!(!are_cached(&memory, &caches, "owner"));
-        advance(SHOWN_WITHIN).await;
+        advance(CACHE_TIMEOUT).await;
         assert!(are_cached(&memory, &caches, "owner"));
 
         let mut secret = map("c", 12);

@@ -1,4 +1,4 @@
-//! What the reconciles of all kinds have in common.
+//! The state that the reconciles of all kinds share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,13 @@ use crate::k8s::written;
 use crate::observer::Observer;
 use crate::process::metrics::{Category, Metrics};
 
-/// How soon to look again at an object whose own last write the cache does not show yet.
+/// The requeue delay while the cache lacks our last write to the object.
 pub(super) const CACHE_LAG: Duration = Duration::from_millis(50);
 
-/// The same where it does not show an object that was made for this one. The watch that brings that
-/// wakes this one.
-const MADE_LAG: Duration = Duration::from_millis(500);
+/// The delay while it lacks a write to an owned object, whose watch event triggers a reconcile too.
+const OWNED_LAG: Duration = Duration::from_millis(500);
 
-/// What every reconcile has at hand.
+/// The dependencies of every reconcile.
 pub struct Context {
     /// Reads Kubernetes and the brokers.
     pub observer: Observer,
@@ -32,10 +31,10 @@ pub struct Context {
     pub executor: Executor,
     /// The operator's own metrics.
     pub metrics: Metrics,
-    /// How often every object is looked at again although nothing happened.
+    /// The interval at which unchanged objects are reconciled.
     pub resync: Duration,
 
-    /// The clusters whose canary shows something new.
+    /// The clusters whose canary state has changed.
     pub(crate) canaries: Changes,
     pub(super) injects_panics: bool,
 
@@ -44,7 +43,6 @@ pub struct Context {
     clock: Clock,
 }
 
-/// Tells the time.
 type Clock = Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>;
 
 pub(crate) type Reconciled = Result<Action, ReconcileError>;
@@ -80,7 +78,7 @@ impl ReconcileError {
 }
 
 impl Context {
-    /// A context.
+    /// Creates a context.
     pub fn new(
         observer: Observer,
         mut executor: Executor,
@@ -101,7 +99,7 @@ impl Context {
         }
     }
 
-    /// The same with another clock: where time is a model, decisions take the model's.
+    /// Replaces the clock that decisions use, for simulated time.
     #[must_use]
     pub fn with_clock(self, clock: impl Fn() -> DateTime<Utc> + Send + Sync + 'static) -> Self {
         Self {
@@ -120,7 +118,7 @@ impl Context {
         }
     }
 
-    /// Now, as decisions take it.
+    /// Returns the current time for decisions.
     pub(crate) fn now(&self) -> DateTime<Utc> {
         (self.clock)()
     }
@@ -133,7 +131,7 @@ impl Context {
             return Some(CACHE_LAG);
         }
         memory.get(uid, |state| state.written_version.take());
-        (!written::are_cached(memory, &self.observer.caches, uid)).then_some(MADE_LAG)
+        (!written::are_cached(memory, &self.observer.caches, uid)).then_some(OWNED_LAG)
     }
 
     pub(super) fn record_write(&self, written: &ObjectMeta) {
@@ -141,7 +139,7 @@ impl Context {
         memory.update(uid, |state| state.written_version = version(written));
     }
 
-    /// Returns whether a watch event is about our last write, whose reconcile has scheduled the next.
+    /// Returns whether a watch event is for our last write, whose reconcile has already requeued.
     pub(crate) fn is_own_write(&self, meta: &ObjectMeta) -> bool {
         version(meta).is_some() && version(meta) == self.written_version(meta)
     }

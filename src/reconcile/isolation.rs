@@ -34,7 +34,7 @@ pub(crate) async fn isolate<K: Reconciler>(
         Ok(reconciled) => return reconciled,
         Err(panic) => panic,
     };
-    // The panic may have left it half updated.
+    // The panic may have left the object's in-memory state half updated.
     forget::<K>(&ctx, meta);
     let wait = retry::after_panic(last_retry);
     let next_retry = Some((Instant::now() + wait, wait));

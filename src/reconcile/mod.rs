@@ -231,8 +231,8 @@ fn succeeded<S>(
     Action::requeue(decision.requeue.unwrap_or(resync).max(CACHE_LAG))
 }
 
-/// Counts a failure, and returns the delay before the retry. Conflicts back off too: usually a watch
-/// event triggers the retry sooner, and if none does, a constant rate would not help.
+/// Counts a failure, and returns the delay before the retry. Conflicts back off too: usually a
+/// watch event triggers the retry sooner, and if none does, a constant rate would not help.
 pub(crate) fn back_off(
     ctx: &Context,
     kind: Kind,

@@ -1,5 +1,5 @@
-//! Whose turn it is. There are only so many reconciles at once, and a reconcile waits for brokers:
-//! a namespace whose brokers are slow could take them all.
+//! Shares the concurrent reconciles fairly between namespaces. A reconcile waits for brokers, so a
+//! namespace with slow brokers could otherwise take every slot.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,53 +9,51 @@ use parking_lot::Mutex;
 use rivven_fsm::Kind;
 use tokio::time::Instant;
 
-/// How many objects of a kind are reconciled at once.
+/// The number of objects of a kind that are reconciled at once.
 pub(crate) const CONCURRENT_RECONCILES: u16 = 20;
-/// How many of them may be of one namespace, so that the others always find a place.
-const OF_ONE: usize = 16;
-/// The same for a namespace that is slow.
-const OF_SLOW: usize = 3;
-/// A namespace is slow if its reconciles take longer than this, one with another.
+/// The slots that one namespace may take, so that some remain for others.
+const SHARE: usize = 16;
+/// The slots that a slow namespace may take.
+const SLOW_SHARE: usize = 3;
+/// A namespace is slow if its reconciles take longer than this on average.
 const SLOW: Duration = Duration::from_secs(1);
-/// No reconcile makes more requests to the API server than this. While it is busy with other teams,
-/// these alone may take longer than that, and a namespace is slow only if its reconciles take longer
-/// still.
+/// The most API requests in one reconcile. The threshold for slow is at least this many write
+/// latencies, so that a busy API server does not make a namespace count as slow.
 const REQUESTS: u32 = 16;
-/// How much of an average is the last one: one part in so many.
+/// The newest sample has a weight of `1 / WEIGHT` in a moving average.
 const WEIGHT: u32 = 8;
-/// How long a namespace is remembered after its last reconcile.
-const REMEMBERED: Duration = Duration::from_mins(2);
-/// When an object whose turn it is not tries again, at the latest.
-const LATER: Duration = Duration::from_secs(3);
-/// The same at the earliest.
-const SOON: Duration = Duration::from_millis(50);
-/// Objects that were put off come back so long after one another. If thousands of topics came at
-/// once, most would find no place, and the places would stay free until they come again.
-const APART: Duration = Duration::from_millis(3);
+/// The time for which a namespace is remembered after its last reconcile.
+const EXPIRY: Duration = Duration::from_mins(2);
+/// The bounds of the requeue delay for an object that gets no slot.
+const MAX_DELAY: Duration = Duration::from_secs(3);
+const MIN_DELAY: Duration = Duration::from_millis(50);
+/// The interval between requeued objects. If thousands of topics retried at once, most would get no
+/// slot, and the slots would be idle until the next retry.
+const SPACING: Duration = Duration::from_millis(3);
 
 /// The reconciles that run, by kind and namespace.
 #[derive(Clone, Default)]
-pub(crate) struct Slots(Arc<Mutex<All>>);
+pub(crate) struct Slots(Arc<Mutex<State>>);
 
 #[derive(Default)]
-struct All {
+struct State {
     running: HashMap<(Kind, String), Running>,
-    /// How long the last writes of a kind's status took.
+    /// The moving average of the status write latency.
     writes: HashMap<Kind, Duration>,
-    /// When the last object that was put off comes back.
-    later: Option<Instant>,
+    /// The time at which the last requeued object retries.
+    last_retry: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Running {
-    /// When each began.
+    /// The start time of each running reconcile.
     since: Vec<Instant>,
-    /// How long those before took, the last ones above all.
+    /// The moving average of the reconcile duration.
     took: Duration,
     last: Option<Instant>,
 }
 
-/// The place of one reconcile, until it is dropped.
+/// The slot of one reconcile, released when it is dropped.
 pub(super) struct Slot {
     slots: Slots,
     of: (Kind, String),
@@ -63,7 +61,7 @@ pub(super) struct Slot {
 }
 
 impl Slots {
-    /// A place for a reconcile, unless its namespace has its share.
+    /// Takes a slot, unless the namespace has used its share.
     pub(super) fn take(&self, kind: Kind, namespace: &str) -> Option<Slot> {
         let (of, now) = ((kind, namespace.to_owned()), Instant::now());
         let mut all = self.0.lock();
@@ -72,9 +70,9 @@ impl Slots {
             .retain(|_, running| !running.since.is_empty() || running.is_remembered(now));
         let running = all.running.entry(of.clone()).or_default();
         let share = if running.is_slow(now, slow) {
-            OF_SLOW
+            SLOW_SHARE
         } else {
-            OF_ONE
+            SHARE
         };
         if running.since.len() >= share {
             return None;
@@ -87,39 +85,39 @@ impl Slots {
         })
     }
 
-    /// When an object whose turn it is not tries again: soon, unless many do.
+    /// Returns the requeue delay for an object without a slot. It grows with the number that wait.
     pub(super) fn retry_delay(&self) -> Duration {
         let (mut all, now) = (self.0.lock(), Instant::now());
-        let next = all.later.map_or(now, |last| last.max(now)) + APART;
-        let next = if next > now + LATER {
-            now + APART
+        let next = all.last_retry.map_or(now, |last| last.max(now)) + SPACING;
+        let next = if next > now + MAX_DELAY {
+            now + SPACING
         } else {
             next
         };
-        all.later = Some(next);
-        SOON.max(next - now)
+        all.last_retry = Some(next);
+        MIN_DELAY.max(next - now)
     }
 
-    /// Notes how long the API server took to write a status.
+    /// Records the duration of a status write.
     pub(super) fn record_write_latency(&self, kind: Kind, took: Duration) {
         let mut all = self.0.lock();
         average(all.writes.entry(kind).or_default(), took);
     }
 }
 
-/// Counts one more duration in.
+/// Adds a sample to a moving average.
 fn average(average: &mut Duration, last: Duration) {
     *average = (*average * (WEIGHT - 1) + last) / WEIGHT;
 }
 
 impl Running {
     fn is_remembered(&self, now: Instant) -> bool {
-        self.last.is_some_and(|last| now - last < REMEMBERED)
+        self.last.is_some_and(|last| now - last < EXPIRY)
     }
 
     fn is_slow(&self, now: Instant, slow: Duration) -> bool {
         let late = self.since.iter().filter(|since| now - **since > slow);
-        self.took > slow || late.count() >= OF_SLOW
+        self.took > slow || late.count() >= SLOW_SHARE
     }
 }
 
@@ -153,33 +151,33 @@ mod tests {
     async fn a_slow_namespace_has_its_share_and_no_more() {
         let slots = Slots::default();
         let first = take_all(&slots, "slow");
-        assert_eq!(first.len(), OF_ONE);
+        assert_eq!(first.len(), SHARE);
         assert!(
             first.len() < usize::from(CONCURRENT_RECONCILES),
             "there is room for others"
         );
-        assert_eq!(take_all(&slots, "quick").len(), OF_ONE);
+        assert_eq!(take_all(&slots, "quick").len(), SHARE);
         assert_eq!(
             take_all(&slots, "quick").len(),
-            OF_ONE,
+            SHARE,
             "they are given back"
         );
         advance(SLOW * 4).await;
         drop(first);
         let next = take_all(&slots, "slow");
-        assert_eq!(next.len(), OF_SLOW);
+        assert_eq!(next.len(), SLOW_SHARE);
         assert!(slots.take(Kind::Cluster, "slow").is_some());
         drop(next);
         let one = slots.take(Kind::Topic, "quick");
         advance(SLOW * 3).await;
         drop(one);
-        assert_eq!(take_all(&slots, "quick").len(), OF_ONE, "it was but one");
-        advance(REMEMBERED).await;
-        assert_eq!(take_all(&slots, "slow").len(), OF_ONE, "it is forgotten");
+        assert_eq!(take_all(&slots, "quick").len(), SHARE, "it was but one");
+        advance(EXPIRY).await;
+        assert_eq!(take_all(&slots, "slow").len(), SHARE, "it is forgotten");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_is_slow_because_the_api_server_is() {
+    async fn slow_api_server_does_not_throttle_namespaces() {
         let slots = Slots::default();
         for _ in 0..100 {
             slots.record_write_latency(Kind::Topic, SLOW / 4);
@@ -187,31 +185,31 @@ mod tests {
         let first = take_all(&slots, "quiet");
         advance(SLOW * 3).await;
         drop(first);
-        assert_eq!(take_all(&slots, "quiet").len(), OF_ONE);
+        assert_eq!(take_all(&slots, "quiet").len(), SHARE);
         let slower = take_all(&slots, "slow");
         advance(SLOW * 5).await;
         drop(slower);
-        assert_eq!(take_all(&slots, "slow").len(), OF_SLOW);
+        assert_eq!(take_all(&slots, "slow").len(), SLOW_SHARE);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_waits_alone_does_not_wait_long() {
+    async fn retry_delay_is_short_unless_many_wait() {
         let slots = Slots::default();
-        assert_eq!([(); 3].map(|()| slots.retry_delay()), [SOON; 3]);
+        assert_eq!([(); 3].map(|()| slots.retry_delay()), [MIN_DELAY; 3]);
         let many: Vec<_> = (0..5000).map(|_| slots.retry_delay()).collect();
-        assert!(many.iter().all(|wait| *wait <= LATER));
-        assert!(many.iter().filter(|wait| **wait > LATER / 2).count() > 2000);
-        advance(LATER).await;
-        assert_eq!(slots.retry_delay(), SOON);
+        assert!(many.iter().all(|wait| *wait <= MAX_DELAY));
+        assert!(many.iter().filter(|wait| **wait > MAX_DELAY / 2).count() > 2000);
+        advance(MAX_DELAY).await;
+        assert_eq!(slots.retry_delay(), MIN_DELAY);
     }
 
-    /// How long so many objects of one namespace take, if each takes `each`.
+    /// Returns the time to reconcile `objects` of one namespace, if each takes `each`.
     async fn reconciled(objects: usize, each: Duration) -> Duration {
         let (slots, began) = (Slots::default(), Instant::now());
         let reconcile = async || {
             loop {
                 match slots.take(Kind::Topic, "n") {
-                    Some(_turn) => return sleep(each).await,
+                    Some(_slot) => return sleep(each).await,
                     None => sleep(slots.retry_delay()).await,
                 }
             }
@@ -221,8 +219,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn places_do_not_stay_free_while_objects_wait() {
-        // At the best, 3 s and 400 s.
+    async fn slots_are_not_idle_while_objects_wait() {
+        // The optimum is 3 s and 400 s.
         let quick = reconciled(1600, Duration::from_millis(30)).await;
         assert!(quick < Duration::from_secs(20), "{quick:?}");
         let slow = reconciled(300, SLOW * 4).await;

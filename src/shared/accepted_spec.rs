@@ -9,7 +9,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
 
-/// The spec that is in force.
+/// Returns the accepted spec, which is recorded on the StatefulSet.
 pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
     let name = names::stateful_set(cluster.name);
     let set = caches.stateful_sets.get(cluster.namespace, &name)?;
@@ -17,9 +17,9 @@ pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<R
     spec.ok().filter(is_within_limits)
 }
 
-/// Brokers that replicate delete by themselves.
-pub(crate) const fn needs_operator_retention(able: &Capabilities) -> bool {
-    !able.retention && !able.partition_metadata
+/// Brokers that replicate enforce retention themselves.
+pub(crate) const fn needs_operator_retention(supports: &Capabilities) -> bool {
+    !supports.retention && !supports.partition_metadata
 }
 
 pub(crate) fn retention_scope(spec: &RivvenClusterSpec) -> Option<Scope> {

@@ -1,8 +1,6 @@
-//! The access rules of all topics of a cluster, as the broker's documents word them: who may do
-//! what with which resource.
+//! Renders the ACLs of all topics of a cluster, in the format of the broker's documentation.
 //!
-//! One rule a line, sorted, so that the file is the same whoever looked at the topics, and each
-//! topic finds its own.
+//! The file has one rule per line, sorted, so it is deterministic and searchable by topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +8,17 @@ use serde::Serialize;
 
 use crate::api::topic::{AclOperation, TopicAcl};
 
-/// What a ConfigMap holds (1 MiB), but for [`TOO_MANY`].
+/// The capacity of a ConfigMap (1 MiB), minus [`TOO_MANY`].
 const LIMIT: usize = 1_048_576 - TOO_MANY.len();
-/// The first line of a file that has not all rules.
+/// The first line of a truncated file.
 pub const TOO_MANY: &str = "# Not all: the rules of all topics need more than the 1 MiB that a ConfigMap holds. Topics that need most of it are left out.\n";
-/// What stands before the name of a topic. Names have nothing that JSON would write in another way.
-const BEGINNING: &str = "- {\"resource\":\"topic:";
+/// The text before the topic name in a line. Topic names need no JSON escaping.
+const PREFIX: &str = "- {\"resource\":\"topic:";
 
 /// Rules, a line each, by the namespace that they come from.
 pub type Rules = BTreeMap<String, BTreeSet<String>>;
 
-/// One line. The resource stands first: the lines of a topic are found by their beginning.
+/// One line. The resource comes first, so that the lines of a topic are found by prefix.
 #[derive(Serialize)]
 struct Entry<'a> {
     resource: String,
@@ -29,13 +27,13 @@ struct Entry<'a> {
     allow: bool,
 }
 
-/// The rules of one topic, a line each.
+/// Returns the rules of one topic, one per line.
 pub fn entries(topic: &str, acls: &[TopicAcl]) -> BTreeSet<String> {
     let entry = |acl: &TopicAcl| {
         let actions = acl
             .operations
             .iter()
-            .map(|operation| word(*operation))
+            .map(|operation| action(*operation))
             .collect();
         let entry = Entry {
             resource: format!("topic:{topic}"),
@@ -49,10 +47,10 @@ pub fn entries(topic: &str, acls: &[TopicAcl]) -> BTreeSet<String> {
     acls.iter().map(entry).collect()
 }
 
-/// Parts, and how many bytes they are together.
+/// A total size in bytes, and the items.
 type Measured<T> = (usize, Vec<T>);
 
-/// The file with these rules, beside `others` bytes of its ConfigMap.
+/// Renders the file. The rest of its ConfigMap takes `others` bytes.
 pub fn file(rules: &Rules, others: usize) -> String {
     let whole = text(rules.values().flatten().map(String::as_str).collect());
     if whole.len() + others <= LIMIT {
@@ -69,9 +67,8 @@ fn text(lines: BTreeSet<&str>) -> String {
     format!("acls:\n{}", lines.into_iter().collect::<String>())
 }
 
-/// The rules without those of some topics: as long as there are too many, the namespace that needs
-/// most gives up the topic that does. So nobody's rules are pushed out, nor kept from being
-/// withdrawn, by another team's.
+/// Drops the largest topic of the largest namespace until the rules fit. So one team's rules cannot
+/// displace those of another, or block their revocation.
 fn fitting(rules: &Rules, limit: usize) -> BTreeSet<&str> {
     let mut namespaces: Vec<Measured<Measured<&str>>> = rules
         .values()
@@ -96,17 +93,16 @@ fn fitting(rules: &Rules, limit: usize) -> BTreeSet<&str> {
     kept.flat_map(|(_, lines)| lines).collect()
 }
 
-/// The topic of a line.
 fn topic(line: &str) -> Option<&str> {
-    line.strip_prefix(BEGINNING)?.split('"').next()
+    line.strip_prefix(PREFIX)?.split('"').next()
 }
 
-/// The rules that a file has of a topic.
+/// Returns the rules of one topic in a file.
 pub fn entries_of(file: &str, name: &str) -> BTreeSet<String> {
     lines(file, |topic| topic == name)
 }
 
-/// The rules that a file has of all other topics.
+/// Returns the rules in a file, except those of `topics`.
 pub fn entries_except(file: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
     lines(file, |topic| !topics.contains(topic))
 }
@@ -118,8 +114,8 @@ fn lines(file: &str, of: impl Fn(&str) -> bool) -> BTreeSet<String> {
         .collect()
 }
 
-/// The documents' word for what Kafka's names say.
-const fn word(operation: AclOperation) -> &'static str {
+/// Maps a Kafka operation to the broker's action.
+const fn action(operation: AclOperation) -> &'static str {
     match operation {
         AclOperation::Read => "consume",
         AclOperation::Write => "produce",
@@ -191,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_too_many_loses_rules_of_whole_topics_and_nobody_else_does() {
+    fn acl_overflow_drops_whole_topics_of_the_largest_namespace() {
         let rules = |topic: &str, number: usize| -> BTreeSet<String> {
             let acls: Vec<_> = (0..number)
                 .map(|n| acl(&format!("user:{n}"), &[AclOperation::Write]))
@@ -235,7 +231,7 @@ mod tests {
             "{}",
             text.len()
         );
-        // There is more in a ConfigMap.
+        // The rest of the ConfigMap counts against the limit.
         assert!(file(&of_one(&greedy), LIMIT).len() < 200);
     }
 }

@@ -15,25 +15,25 @@ use crate::k8s::read_cache::Key;
 use crate::names;
 use crate::observer::Settings;
 
-/// What stands in the way of any backup of the cluster, and of any restore.
+/// Returns the reasons why the cluster can be neither backed up nor restored.
 pub(crate) fn archive_unsupported(
     caches: &Caches,
     settings: &Settings,
     namespace: &str,
     cluster: &str,
 ) -> Vec<String> {
-    let mut lacks = Vec::new();
+    let mut reasons = Vec::new();
     if settings.backup_image.is_none() {
-        lacks.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
+        reasons.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
     let is_secured = |of: &RivvenCluster| of.spec.tls.enabled || of.spec.auth.enabled;
     if caches.is_cluster(namespace, cluster, is_secured) {
-        lacks.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
+        reasons.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
     }
-    lacks
+    reasons
 }
 
-/// The Secret with the credentials of the archive.
+/// Checks that the Secret with the archive's credentials exists.
 pub(crate) async fn archive_prerequisites(
     reader: &Reader,
     namespace: &str,

@@ -6,20 +6,20 @@ use serde_json::{Value, json};
 use crate::api::backup::{Destination, TopicChoice};
 use crate::names;
 
-/// Where the claim of an archive is mounted.
+/// The mount path of an archive's claim.
 const ARCHIVES: &str = "/archives";
-/// Where a container leaves its last words, which its status then has.
+/// The path of the termination message, which the kubelet copies to the container's status.
 pub(crate) const RESULT: &str = "/dev/termination-log";
-/// How often a Job that fails is tried again. It goes on where the attempt before ended.
+/// The `backoffLimit` of a Job. Each attempt resumes where the previous one ended.
 const RETRIES: u32 = 6;
 
-/// What a Job runs.
+/// The parameters of a Job.
 pub(crate) struct Run<'a> {
     /// The image that holds `rivven-backup`.
     pub image: &'a str,
     pub archive: &'a Destination,
     pub service_account: Option<&'a str>,
-    /// Of the pod.
+    /// The pod's security context.
     pub security_context: Value,
     pub resources: Option<&'a ResourceRequirements>,
     /// The subcommand.
@@ -29,10 +29,10 @@ pub(crate) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// The spec of the Job, whose pods have this metadata.
+    /// Returns the spec of the Job, whose pods have this metadata.
     pub(crate) fn job_spec(&self, metadata: &Value) -> Value {
         let mut pod = json!({
-            // A pod that failed stays, and tells why.
+            // A failed pod is kept, with its termination message.
             "restartPolicy": "Never",
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
@@ -49,7 +49,7 @@ impl Run<'_> {
         }
         json!({
             "backoffLimit": RETRIES,
-            // A drain is no failure.
+            // A drain does not count as a failure.
             "podFailurePolicy": {
                 "rules": [{ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] }],
             },
@@ -98,14 +98,14 @@ impl Run<'_> {
     }
 }
 
-/// The archive as its pod finds it: a path of the claim lies wherever that is mounted.
+/// Returns the archive's location inside the pod. A `file://` path is relative to the mount.
 pub(crate) fn location(archive: &Destination) -> String {
     let url = &archive.url;
     url.strip_prefix("file://")
         .map_or_else(|| url.clone(), |path| format!("{ARCHIVES}{path}"))
 }
 
-/// The options that choose topics.
+/// Returns the options that select topics.
 pub(crate) fn topics(choice: &TopicChoice) -> [(&'static str, Option<String>); 2] {
     let list = |list: &[String]| (!list.is_empty()).then(|| list.join(","));
     [

@@ -1,4 +1,4 @@
-//! The live objects of a cluster, as they are held against what is wanted.
+//! Reads the Secret in which the operator stores a cluster's admin token and login.
 
 use std::sync::Arc;
 
@@ -17,19 +17,17 @@ use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
 
-/// How many bytes of token and login are kept for when their Secret is deleted. The operator writes
-/// far fewer.
-const LARGEST_KEYS: usize = 4096;
+/// The limit on the token and login kept in case their Secret is deleted. Ours are far smaller.
+const MAX_KEY_BYTES: usize = 4096;
 
-/// What the operator's own Secret of a cluster holds.
+/// The content of a cluster's auth Secret.
 #[derive(Clone)]
 pub(crate) struct AuthKeys {
     /// The token of the brokers' admin API.
     pub(crate) token: Token,
-    /// Who the operator was to the brokers when they all had the same users.
+    /// The operator's login when all brokers last had the same users.
     pub(crate) login: Option<Login>,
-    /// The Secret as it was read. Shared, as there may be thousands of topics that look at the
-    /// token.
+    /// The live Secret. It is shared, because thousands of topics may need the token.
     pub(crate) live: Arc<Value>,
 }
 
@@ -39,12 +37,11 @@ impl AuthKeys {
     }
 }
 
-/// The operator's own Secret of a cluster: how it stands to what is wanted, and what it holds.
+/// The observed state of a cluster's auth Secret.
 #[derive(Clone)]
 pub(crate) struct AuthSecret {
     pub(crate) presence: Presence,
-    /// Of a Secret that is missing, what it held when it was last read: brokers run with that
-    /// token.
+    /// If the Secret is missing, its last known content, because the brokers still use that token.
     pub(crate) keys: Option<AuthKeys>,
 }
 
@@ -57,7 +54,7 @@ impl AuthSecret {
     }
 }
 
-/// The operator's own Secret of a cluster.
+/// Reads a cluster's auth Secret, from the read cache if possible.
 pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>) -> AuthSecret {
     if observer.reader.plan_only {
         return assumed_auth_secret(&observer.caches, cluster);
@@ -97,7 +94,7 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
             AuthSecret::without_keys(Presence::Unknown { why })
         }
         (Presence::Current, Some(keys)) => {
-            if keys.bytes() <= LARGEST_KEYS {
+            if keys.bytes() <= MAX_KEY_BYTES {
                 let auth = Some(Box::new((keys.token.clone(), keys.login.clone())));
                 observer
                     .memory
@@ -116,8 +113,8 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
     }
 }
 
-/// The same for an observer that reads no Secret. The operator makes it before the ConfigMap,
-/// and no broker is asked with its token.
+/// Infers the Secret from the ConfigMap, which is created after it, for an observer that reads no
+/// Secrets. The placeholder token is never sent to a broker.
 fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> AuthSecret {
     let name = names::config_map(cluster.name);
     let map = caches.json("ConfigMap", cluster.namespace, &name);
@@ -135,8 +132,7 @@ fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> AuthSecret {
     }
 }
 
-/// A cluster is gone. No key or password of it stays in memory. Those that other clusters of the
-/// namespace share are read again.
+/// Drops a deleted cluster's keys and passwords. Other clusters read the shared ones again.
 pub(crate) fn forget_secrets(reader: &Reader, memory: &Memory, namespace: &str, uid: &str) {
     memory.get(uid, |state| state.auth.take());
     reader.cache.remove_owned(uid);
@@ -148,7 +144,7 @@ fn keys(live: Value) -> Option<AuthKeys> {
     let text = |key| credentials::text(&secret, key);
     let login = text(names::USERNAME_KEY)
         .zip(text(names::PASSWORD_KEY))
-        .map(|(name, word)| Login::new(name, word));
+        .map(|(name, password)| Login::new(name, password));
     Some(AuthKeys {
         token: Token::new(&text(names::TOKEN_KEY)?)?,
         login,
@@ -168,7 +164,7 @@ mod tests {
     use crate::k8s::caches::Caches;
 
     #[tokio::test]
-    async fn nothing_secret_of_a_cluster_outlives_it() {
+    async fn secrets_of_a_deleted_cluster_are_forgotten() {
         let service = tower::service_fn(|_: http::Request<Body>| async {
             let data = |text: &str| k8s_openapi::ByteString(text.as_bytes().to_vec());
             let data = json!({
@@ -178,8 +174,8 @@ mod tests {
             let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": "x", "uid": "u", "controller": true });
             let secret =
                 json!({ "metadata": { "name": "s", "ownerReferences": [owner] }, "data": data });
-            let answer = http::Response::new(Body::from(secret.to_string().into_bytes()));
-            Ok::<_, std::convert::Infallible>(answer)
+            let response = http::Response::new(Body::from(secret.to_string().into_bytes()));
+            Ok::<_, std::convert::Infallible>(response)
         });
         let observer = Observer::new(
             kube::Client::new(service, "ns"),

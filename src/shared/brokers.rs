@@ -23,7 +23,7 @@ pub(crate) fn broker_pod(
         .get(cluster.namespace, &names::pod(cluster.name, ordinal))
 }
 
-/// Where a broker is reached: by names alone, never by what a status says.
+/// Returns a broker's address. It is derived from names only, because a status is not trusted.
 pub(crate) fn broker_address(
     settings: &Settings,
     cluster: ObjectKey<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn broker_address(
     }
 }
 
-/// The controller's leader, or else the first broker that runs.
+/// Returns the address and container id of the controller leader, or of the first running broker.
 pub(crate) async fn admin_broker(
     observer: &Observer,
     cluster: ObjectKey<'_>,
@@ -74,8 +74,8 @@ pub(crate) async fn admin_broker(
         )
     };
     let token = keys.map(|keys| &keys.token);
-    // Another broker may lead since they were asked. That shows when the one before refuses a
-    // request: then no answer tells of a leader any more, and all brokers are asked anew.
+    // The cached leader may be stale. Once it rejects a request, no cached response names a leader,
+    // and all brokers are queried again.
     for freshness in [Freshness::Settled, Freshness::Recent] {
         let inquiry = Inquiry {
             freshness,
@@ -83,19 +83,18 @@ pub(crate) async fn admin_broker(
             member: &member,
             starts: false,
         };
-        // Without the token, members of a cluster would seem to belong to none, also to whoever
-        // asks next.
-        for (address, incarnation) in running
+        // Without the token, brokers would seem to be in no cluster, and that would be cached.
+        for (address, container_id) in running
             .iter()
             .filter(|_| running.len() > 1 && token.is_some())
         {
-            // The future is large, and seldom does more than look up an earlier answer.
-            let answer = Box::pin(observer.brokers.ask(address, incarnation, &inquiry)).await;
+            // The future is large, and usually only returns a cached response.
+            let answer = Box::pin(observer.brokers.ask(address, container_id, &inquiry)).await;
             if matches!(
                 answer,
                 rivven_fsm::cluster::Answer::Reported { leader: true, .. }
             ) {
-                return Some((address.clone(), incarnation.clone()));
+                return Some((address.clone(), container_id.clone()));
             }
         }
     }

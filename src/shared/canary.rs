@@ -1,4 +1,4 @@
-//! What the canary topic of a cluster shows, and what that means for objects that refer to it.
+//! Checks the canary topic of a cluster, also for the objects that refer to the cluster.
 
 use kube::ResourceExt;
 use rivven_fsm::Reason;
@@ -38,7 +38,7 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
     own.map(|annotation| annotation.state).unwrap_or_default()
 }
 
-/// Whether the cluster has a loss that nobody has confirmed.
+/// Returns whether the cluster has a data loss that no user has confirmed.
 pub(crate) fn are_records_gone(cluster: &RivvenCluster) -> bool {
     recorded(cluster).lost_at.is_some()
         || has_reason(cluster, &[Reason::RecordsGone, Reason::MembershipLost])
@@ -54,8 +54,8 @@ pub(crate) fn has_reason(cluster: &RivvenCluster, reasons: &[Reason]) -> bool {
         .any(|reason| reported == Some(reason.as_str()))
 }
 
-/// The canary topic on the running broker. `None` also where clients log in, because the operator's
-/// user need not have the right to publish.
+/// Returns the canary topic on the running broker. Returns `None` if clients must log in, because
+/// the operator's user may lack the permission to produce.
 pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Option<CanaryTopic> {
     let key = ObjectKey::of(cluster);
     let credentials = running_credentials(&observer.caches, &observer.reader, key, None).await;
@@ -68,8 +68,8 @@ pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Optio
     })
 }
 
-/// Why topics may not be changed on the running broker. Closes the race with the cluster's status,
-/// which may still be Ready after the broker has started on an empty volume.
+/// Returns the reason why topics must not be changed, if any. Closes the race with the cluster's
+/// status, which may still be Ready after the broker has started on an empty volume.
 pub(crate) async fn blocks_topic_changes(
     observer: &Observer,
     namespace: &str,
@@ -88,8 +88,8 @@ pub(crate) async fn blocks_topic_changes(
     }
 }
 
-/// The cluster of a backup or restore. It counts as Ready with one of these `reasons`, because that
-/// is when they are needed.
+/// Resolves the cluster of a backup or restore. It counts as Ready with one of these `reasons`,
+/// because that is when they are needed.
 pub(crate) fn resolve_cluster_despite(
     caches: &Caches,
     namespace: &str,

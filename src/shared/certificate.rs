@@ -1,5 +1,4 @@
-//! The certificates that Secrets hold for the brokers, compared with what the running brokers trust
-//! and show.
+//! Reads the brokers' TLS certificates from Secrets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,25 +12,24 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 
-/// How long a certificate that was read counts. Then its Secrets are read again, as it may have
-/// been renewed.
+/// A cached certificate or login expires at this age, because it may have been rotated.
 pub(crate) const SECRET_MAX_AGE: Duration = Duration::from_secs(50);
 
 /// The memory of a private key and its TLS configuration, in bytes.
 const KEY_BYTES: usize = 8192;
 
-/// Why there is no certificate.
+/// The reason why a Secret cannot be used.
 pub(crate) enum SecretError {
-    /// A Secret is not there.
+    /// The Secret or a required key does not exist.
     Missing(String),
-    /// A Secret could not be looked up.
+    /// The Secret could not be read.
     Unknown(String),
-    /// The Secrets hold no certificate.
+    /// The Secret holds no valid certificate.
     Invalid(String),
 }
 
 impl SecretError {
-    /// The same as a prerequisite of the spec.
+    /// Converts the error to an unmet prerequisite of the spec.
     pub(crate) fn prerequisite(&self) -> Prerequisite {
         match self {
             Self::Missing(what) => Prerequisite {
@@ -54,7 +52,7 @@ impl SecretError {
     }
 }
 
-/// The certificate that these settings name. `None`: brokers serve none.
+/// Returns the certificate that `tls` names, or `None` if TLS is disabled.
 pub(crate) async fn cached_certificate(
     reader: &Reader,
     cluster: ObjectKey<'_>,
@@ -77,7 +75,7 @@ pub(crate) async fn cached_certificate(
     )
     .await;
     if let Ok(certificate) = &read {
-        // As PEM, parsed, and in the TLS configuration.
+        // It is held three times: as PEM, parsed, and in the TLS configuration.
         let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
         reader.cache.insert(key, Arc::clone(certificate), bytes);
     }
@@ -133,7 +131,7 @@ pub(crate) async fn read_secret(
     }
 }
 
-/// How brokers with these settings are connected to. `None`: in plain text.
+/// Returns the client TLS configuration for these brokers, or `None` for plaintext.
 pub(crate) async fn client_tls(
     reader: &Reader,
     cluster: ObjectKey<'_>,
@@ -141,6 +139,6 @@ pub(crate) async fn client_tls(
 ) -> Option<Tls> {
     Some(match cached_certificate(reader, cluster, tls).await? {
         Ok(certificate) => certificate.tls.clone(),
-        Err(lack) => Tls::unavailable(lack.message()),
+        Err(error) => Tls::unavailable(error.message()),
     })
 }

@@ -10,20 +10,20 @@ use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::{Scope, describe_scope};
 use crate::names;
 
-/// The cluster that an object in `namespace` refers to.
+/// Resolves the cluster that an object in `namespace` refers to.
 pub(crate) fn resolve_cluster(
     caches: &Caches,
     namespace: &str,
     reference: &ClusterRef,
 ) -> fsm::Cluster {
-    let home = reference.target(namespace).0;
-    // What the cache has of it may be outdated.
-    if let Some(scope) = caches.progress.stale_in::<RivvenCluster>(home) {
+    let cluster_ns = reference.target(namespace).0;
+    // The cached cluster may be stale.
+    if let Some(scope) = caches.progress.stale_in::<RivvenCluster>(cluster_ns) {
         return fsm::Cluster::Unknown {
             why: format!("the operator cannot read {}", describe_scope(&scope)),
         };
     }
-    let Some(found) = caches.clusters.get(home, &reference.name) else {
+    let Some(found) = caches.clusters.get(cluster_ns, &reference.name) else {
         return fsm::Cluster::Missing;
     };
     let not_ready = |phase: Phase| fsm::Cluster::NotReady {
@@ -41,14 +41,13 @@ pub(crate) fn resolve_cluster(
     }
     match &cluster.status {
         Some(status) if serves(status) => {
-            // As the brokers report it: the spec's version is what somebody wished for. In a
-            // rollout that waits there may be two.
+            // Use the reported versions, not the desired one. A waiting rollout may have two.
             let versions = status.version.as_deref().unwrap_or_default().split(',');
-            let said = cluster.annotations().get(ANNOTATION).map(String::as_str);
-            let able = as_reported(capabilities(""), "", versions, said);
+            let declared = cluster.annotations().get(ANNOTATION).map(String::as_str);
+            let supports = as_reported(capabilities(""), "", versions, declared);
             fsm::Cluster::Ready {
                 uid: cluster.uid().unwrap_or_default(),
-                replicates: able.partition_metadata,
+                replicates: supports.partition_metadata,
                 brokers: status.ready_replicas.unwrap_or(0).min(names::MOST_ORDINALS),
             }
         }
@@ -61,34 +60,32 @@ pub(crate) fn resolve_cluster(
     }
 }
 
-/// Where objects of a kind may refer to the cluster of this name and cannot be read: that the
-/// caches have none there does not mean that there is none.
+/// Returns the unreadable scopes in which uncached objects of a kind may refer to the cluster.
 pub(crate) fn unreadable_scopes<K: Resource<DynamicType = ()>>(
     caches: &Caches,
-    home: &str,
+    cluster_ns: &str,
     cluster: &str,
 ) -> Vec<Scope> {
     let mut unread = caches.progress.stale_scopes::<K>();
     unread.retain(|scope| {
         scope
             .as_ref()
-            .is_none_or(|only| may_refer(caches, home, cluster, only))
+            .is_none_or(|only| may_refer(caches, cluster_ns, cluster, only))
     });
     unread
 }
 
-/// Whether objects of a namespace may refer to the cluster of this name.
-pub(crate) fn may_refer(caches: &Caches, home: &str, cluster: &str, namespace: &str) -> bool {
-    caches.is_cluster(home, cluster, |cluster| allows(cluster, namespace))
+/// Returns whether the named cluster exists and allows references from `namespace`.
+pub(crate) fn may_refer(caches: &Caches, cluster_ns: &str, cluster: &str, namespace: &str) -> bool {
+    caches.is_cluster(cluster_ns, cluster, |cluster| allows(cluster, namespace))
 }
 
-/// Whether a cluster does what its topics and connects ask: it is Ready, or all that it waits for
-/// is leave to restart a broker, or a volume that may not grow, with every broker well. That may
-/// last for days, and none of them is to wait so long: least of all the deletion of old records,
-/// while a disk fills.
+/// Returns whether a cluster serves its topics and connects: it is Ready, or all brokers are ready
+/// and it only waits for permission to restart one or for a volume that cannot expand. That can
+/// take days and must not block them, least of all retention while a disk fills.
 pub fn serves(status: &RivvenClusterStatus) -> bool {
     let waits_for = |reasons: &[Reason]| {
-        // Also a broker that is down may be held back from its restart.
+        // The restart of a broker that is down can be blocked too.
         status.ready_replicas == status.replicas
             && reasons
                 .iter()
@@ -105,7 +102,7 @@ pub fn serves(status: &RivvenClusterStatus) -> bool {
     }
 }
 
-/// Whether objects of a namespace may refer to a cluster.
+/// Returns whether objects in `namespace` may refer to a cluster.
 pub(crate) fn allows(cluster: &RivvenCluster, namespace: &str) -> bool {
     let allowed = |name: &String| name == namespace || name == names::EVERY_NAMESPACE;
     cluster.namespace().as_deref() == Some(namespace)

@@ -1,4 +1,4 @@
-//! How the operator connects to the brokers of a cluster: with TLS, and as one of their users.
+//! Reads the credentials with which the operator connects to the brokers of a cluster.
 
 use std::sync::Arc;
 
@@ -16,25 +16,24 @@ use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
 
-/// How the operator connects to brokers, and as whom.
+/// The TLS configuration and the logins for broker connections.
 #[derive(Default)]
 pub(crate) struct Credentials {
-    /// `None`: in plain text.
+    /// `None` means plaintext.
     pub(crate) tls: Option<Tls>,
-    /// The logins that the brokers may take.
+    /// The logins that the brokers may accept.
     pub(crate) logins: Vec<Login>,
 }
 
 /// The users of a cluster, as a Secret holds them.
 pub(crate) struct Users {
-    /// Changes with their file, and with nothing else.
+    /// The hash of the users file only.
     pub(crate) hash: String,
     /// The operator's own login.
     pub(crate) login: Login,
 }
 
-/// The users that a Secret holds. It is read again after a while, so that a change of it is
-/// seen.
+/// Reads the users in a Secret. They are cached only briefly, so that changes are observed.
 pub(crate) async fn read_users(
     reader: &Reader,
     namespace: &str,
@@ -54,7 +53,7 @@ pub(crate) async fn read_users(
         value(names::USERS_KEY)?,
         Login::new(value(names::USERNAME_KEY)?, value(names::PASSWORD_KEY)?),
     );
-    // The same login stays the same object: it knows who refused it.
+    // Reuse an unchanged login, because it remembers which brokers rejected it.
     let known = before
         .map(|users| users.login.clone())
         .filter(|before| *before == login);
@@ -68,13 +67,13 @@ pub(crate) async fn read_users(
     Ok(users)
 }
 
-/// How the brokers of a cluster are spoken to that runs as `spec` says. `kept`: the login that
-/// they took before the Secret was changed, as they read their users when they start.
+/// Returns the credentials for brokers that run with `spec`. `previous` is the login from before
+/// the Secret changed, which is needed because brokers read their users only at startup.
 pub(crate) async fn credentials_for(
     reader: &Reader,
     cluster: ObjectKey<'_>,
     spec: &RivvenClusterSpec,
-    kept: Option<&Login>,
+    previous: Option<&Login>,
 ) -> Credentials {
     let tls = client_tls(reader, cluster, &spec.tls).await;
     let Some(secret) = spec.users() else {
@@ -87,17 +86,17 @@ pub(crate) async fn credentials_for(
         .await
         .ok()
         .map(|users| users.login.clone());
-    let mut logins: Vec<Login> = current.into_iter().chain(kept.cloned()).collect();
+    let mut logins: Vec<Login> = current.into_iter().chain(previous.cloned()).collect();
     logins.dedup();
     Credentials { tls, logins }
 }
 
-/// The same for a cluster that another object refers to.
+/// Returns the credentials for the accepted spec of a cluster.
 pub(crate) async fn running_credentials(
     caches: &Caches,
     reader: &Reader,
     cluster: ObjectKey<'_>,
-    kept: Option<&Login>,
+    previous: Option<&Login>,
 ) -> Credentials {
     let spec = || {
         let set = caches
@@ -111,8 +110,7 @@ pub(crate) async fn running_credentials(
             .as_ref()?
             .annotations
             .as_ref()?;
-        // Most brokers show no certificate and have no users, and there may be thousands of
-        // topics that ask.
+        // Skip parsing without TLS and users, the usual case: thousands of topics may call this.
         let secured = [names::CERTIFICATE_HASH, names::USERS]
             .iter()
             .any(|key| template.contains_key(*key));
@@ -124,12 +122,12 @@ pub(crate) async fn running_credentials(
         .ok()
     };
     match spec() {
-        Some(spec) => credentials_for(reader, cluster, &spec, kept).await,
+        Some(spec) => credentials_for(reader, cluster, &spec, previous).await,
         None => Credentials::default(),
     }
 }
 
-/// A text in a Secret, if there is any.
+/// Returns the value of a key, unless it is blank or not UTF-8.
 pub(crate) fn text(secret: &Secret, key: &str) -> Option<String> {
     let text = String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok()?;
     (!text.trim().is_empty()).then_some(text)

@@ -1,4 +1,4 @@
-//! What the annotations of a backup say about its last success and its protected restore points.
+//! Reads the last success and the protected restore points from a backup's annotations.
 
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
 use kube::ResourceExt;
@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::api::RivvenBackup;
 use crate::names;
 
-/// How far the clock of a node may be ahead of the operator's.
+/// The most that a node's clock may be ahead of the operator's.
 pub(crate) const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
-/// How a restore point is named after its time.
+/// The time format of a restore point's name.
 const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
-/// A success, as the annotation [`names::LAST_BACKUP`] has it.
+/// The content of the annotation [`names::LAST_BACKUP`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LastBackup {
     #[serde(flatten)]
@@ -25,11 +25,11 @@ pub(crate) struct LastBackup {
 
 impl LastBackup {
     pub(crate) fn of(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
-        let noted = backup.annotations().get(names::LAST_BACKUP)?;
-        serde_json::from_str::<Self>(noted).ok()?.checked(now)
+        let text = backup.annotations().get(names::LAST_BACKUP)?;
+        serde_json::from_str::<Self>(text).ok()?.checked(now)
     }
 
-    /// The newest restore point with the records that were lost at this time.
+    /// Returns the newest restore point from before the `loss`.
     pub(crate) fn point_before(mut self, loss: DateTime<Utc>) -> Option<String> {
         if self.success.until < loss {
             return Some(self.success.until.format(POINT_NAME).to_string());
@@ -57,7 +57,7 @@ impl LastBackup {
     }
 }
 
-/// The restore points whose loss a person has confirmed.
+/// Returns the restore points whose loss a user has confirmed.
 pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
     let confirmed = backup.annotations().get(names::CONFIRM_LOSS);
     let points = confirmed

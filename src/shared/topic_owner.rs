@@ -10,16 +10,15 @@ use crate::k8s::caches::Caches;
 use crate::k8s::pod;
 use crate::names;
 
-/// Whether an object has the say about a topic of this cluster: it made or adopted the topic
-/// there, may still refer to the cluster, and no older object is about the topic.
+/// Returns whether an object manages its topic in this cluster: it created or adopted the topic,
+/// may still refer to the cluster, and has no older duplicate.
 pub(crate) fn manages_topic(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
     is_claimed_on(topic, cluster)
         && allows(cluster, &topic.namespace().unwrap_or_default())
         && older_duplicate(caches, topic).is_none()
 }
 
-/// The oldest other object that manages the same topic of the same cluster, if it is older than
-/// this one.
+/// Returns `namespace/name` of the oldest duplicate, if it is older than this object.
 pub(crate) fn older_duplicate(caches: &Caches, topic: &RivvenTopic) -> Option<String> {
     let oldest = duplicates(caches, topic)
         .into_iter()
@@ -32,46 +31,45 @@ pub(crate) fn older_duplicate(caches: &Caches, topic: &RivvenTopic) -> Option<St
     ))
 }
 
-/// Who takes the topic over when this object goes. Nobody of another namespace gets its records
-/// unasked.
+/// Returns the object that takes over the topic when this one is deleted. It must be in the same
+/// namespace, so that no other namespace gets the records implicitly.
 pub(crate) fn successor(caches: &Caches, topic: &RivvenTopic) -> Option<fsm::Heir> {
-    let mut rivals = duplicates(caches, topic);
-    rivals.retain(|rival| rival.namespace() == topic.namespace());
-    let heir = rivals.into_iter().min_by_key(age)?;
+    let mut others = duplicates(caches, topic);
+    others.retain(|other| other.namespace() == topic.namespace());
+    let oldest = others.into_iter().min_by_key(age)?;
     Some(fsm::Heir {
-        name: heir.name_any(),
-        uid: heir.uid().unwrap_or_default(),
+        name: oldest.name_any(),
+        uid: oldest.uid().unwrap_or_default(),
     })
 }
 
-/// The other objects about the same topic of the same cluster, but those that are being
-/// deleted.
+/// Returns the other objects that name the same topic and cluster, unless they are being deleted.
 fn duplicates(caches: &Caches, topic: &RivvenTopic) -> Vec<RivvenTopic> {
     let key = |t: &RivvenTopic| {
         let own = t.namespace().unwrap_or_default();
-        let (home, cluster) = t.spec.cluster_ref.target(&own);
-        (home.to_owned(), cluster.to_owned(), t.topic_name())
+        let (cluster_ns, cluster) = t.spec.cluster_ref.target(&own);
+        (cluster_ns.to_owned(), cluster.to_owned(), t.topic_name())
     };
-    let wanted = key(topic);
+    let target = key(topic);
     caches
         .topic_names
         .duplicates(topic)
         .into_iter()
         .filter_map(|(namespace, name)| caches.topics.get(&namespace, &name)?.at_least_outline())
-        .filter(|other| other.metadata.deletion_timestamp.is_none() && key(other) == wanted)
-        // Who may not refer to the cluster manages nothing there.
+        .filter(|other| other.metadata.deletion_timestamp.is_none() && key(other) == target)
+        // An object that may not refer to the cluster manages none of its topics.
         .filter(|other| {
             may_refer(
                 caches,
-                &wanted.0,
-                &wanted.1,
+                &target.0,
+                &target.1,
                 &other.namespace().unwrap_or_default(),
             )
         })
         .collect()
 }
 
-/// What the objects about one topic are ordered by. The oldest manages it.
+/// Returns the sort key of duplicates. The oldest manages the topic.
 fn age(topic: &RivvenTopic) -> (Option<DateTime<Utc>>, Option<String>) {
     (
         topic.metadata.creation_timestamp.as_ref().map(pod::time),
@@ -79,7 +77,7 @@ fn age(topic: &RivvenTopic) -> (Option<DateTime<Utc>>, Option<String>) {
     )
 }
 
-/// Whether an object made or adopted its topic in this cluster.
+/// Returns whether an object created or adopted its topic in this cluster.
 pub(crate) fn is_claimed_on(topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
     topic.annotations().get(names::TOPIC_MARK) == cluster.metadata.uid.as_ref()
 }

@@ -1,9 +1,8 @@
-//! What the caches keep of objects with the operator's label.
+//! Strips objects with the operator's label before they are cached.
 //!
-//! Anybody may put that label on anything, also on a hundred objects of 1 MiB. So an object is
-//! kept whole only if it is one that the operator makes for the custom resource that controls
-//! it. There are few of these: the operator writes back what differs in them, and Kubernetes deletes
-//! objects whose owner does not exist.
+//! Anybody can put that label on a hundred objects of 1 MiB. So an object is cached in full only if
+//! the operator creates one of that name for its owner. Those are bounded: the operator reverts
+//! drift in them, and Kubernetes deletes objects whose owner does not exist.
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -15,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use crate::k8s::pod::{APPLICATION, RESTARTED, REVISION};
 use crate::names;
 
-/// The labels that are read of objects.
+/// The labels that the operator reads.
 const LABELS: [&str; 9] = [
     names::BACKUP,
     names::CLUSTER,
@@ -28,20 +27,20 @@ const LABELS: [&str; 9] = [
     REVISION,
 ];
 
-/// The longest name that an object can have. That of an owner may be as long as somebody likes.
-const NAME: usize = 253;
+/// The maximum length of an object's name. An owner reference has no such limit.
+const MAX_NAME: usize = 253;
 
-/// An object that a watch brings by the operator's label.
+/// An object that is watched by the operator's label.
 pub trait Lean {
-    /// Drops what nobody reads.
+    /// Drops the fields that the operator does not read.
     fn lean(&mut self);
 }
 
-macro_rules! made_for_an_owner {
+macro_rules! impl_lean_for_owned {
     ($($kind:ty),+) => {$(
         impl Lean for $kind {
             fn lean(&mut self) {
-                if is_made(&self.metadata) {
+                if is_managed(&self.metadata) {
                     self.metadata.managed_fields = None;
                 } else {
                     *self = Self {
@@ -54,7 +53,7 @@ macro_rules! made_for_an_owner {
     )+};
 }
 
-made_for_an_owner!(
+impl_lean_for_owned!(
     StatefulSet,
     Service,
     ConfigMap,
@@ -68,19 +67,19 @@ made_for_an_owner!(
 
 impl Lean for Pod {
     fn lean(&mut self) {
-        self.metadata = with_notes(&self.metadata);
+        self.metadata = with_annotations(&self.metadata);
         self.spec = None;
     }
 }
 
 impl Lean for PersistentVolumeClaim {
     fn lean(&mut self) {
-        self.metadata = with_notes(&self.metadata);
+        self.metadata = with_annotations(&self.metadata);
     }
 }
 
-/// Whether the operator makes an object of this name for the one that controls it.
-fn is_made(meta: &ObjectMeta) -> bool {
+/// Returns whether the operator creates an object of this name for its controlling owner.
+fn is_managed(meta: &ObjectMeta) -> bool {
     let name = meta.name.as_deref().unwrap_or_default();
     controller(meta).is_some_and(|owner| {
         owner.api_version.starts_with(names::PREFIX)
@@ -99,9 +98,9 @@ fn controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
     owners.find(|owner| owner.controller == Some(true))
 }
 
-/// Which object it is, and whose.
+/// Returns only the metadata that identifies the object and its owner.
 fn outline(meta: &ObjectMeta) -> ObjectMeta {
-    let cut = |text: &str| text.chars().take(NAME).collect::<String>();
+    let cut = |text: &str| text.chars().take(MAX_NAME).collect::<String>();
     let owner = controller(meta).map(|owner| OwnerReference {
         api_version: cut(&owner.api_version),
         kind: cut(&owner.kind),
@@ -126,12 +125,12 @@ fn outline(meta: &ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// The same, with what the operator noted on the object, and when `kubectl` restarted it.
-fn with_notes(meta: &ObjectMeta) -> ObjectMeta {
-    let notes = meta.annotations.iter().flatten();
-    let notes = notes.filter(|(key, _)| key.starts_with(names::PREFIX) || *key == RESTARTED);
+/// Returns the [`outline`] with the operator's annotations and that of `kubectl rollout restart`.
+fn with_annotations(meta: &ObjectMeta) -> ObjectMeta {
+    let kept = meta.annotations.iter().flatten();
+    let kept = kept.filter(|(key, _)| key.starts_with(names::PREFIX) || *key == RESTARTED);
     ObjectMeta {
-        annotations: Some(notes.map(|(k, v)| (k.clone(), v.clone())).collect()),
+        annotations: Some(kept.map(|(k, v)| (k.clone(), v.clone())).collect()),
         ..outline(meta)
     }
 }
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_operator_makes_for_an_owner_is_kept_whole() {
+    fn only_managed_objects_are_cached_in_full() {
         for (name, kind, owner) in [
             ("rivven-x-config", "RivvenCluster", "x"),
             ("rivven-connect-p-config", "RivvenConnect", "p"),
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_its_status_and_what_the_operator_noted() {
+    fn cached_pod_keeps_status_and_operator_annotations() {
         let mut pod: Pod = serde_json::from_value(json!({
             "metadata": { "name": "p", "annotations": { "a": "long", "rivven.io/restart": "true", RESTARTED: "now" } },
             "spec": { "containers": [] }, "status": { "podIP": "1.2.3.4" },

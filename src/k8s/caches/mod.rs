@@ -64,28 +64,28 @@ where
         self.scopes.push(Scope { namespace, store });
     }
 
-    /// One object by name.
+    /// Returns an object by name.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         self.in_namespace(namespace)
             .find_map(|scope| scope.store.get(&ObjectRef::new(name).within(namespace)))
     }
 
-    /// The objects of a namespace that `wanted` picks.
-    pub fn select(&self, namespace: &str, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+    /// Returns the objects of a namespace that match `filter`.
+    pub fn select(&self, namespace: &str, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.in_namespace(namespace)
             .flat_map(|scope| {
                 scope.store.state_filter(|object| {
-                    object.namespace().as_deref() == Some(namespace) && wanted(object)
+                    object.namespace().as_deref() == Some(namespace) && filter(object)
                 })
             })
             .collect()
     }
 
-    /// The objects of every watched namespace that `wanted` picks. It goes through all of them.
-    pub fn select_all(&self, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+    /// Returns the objects of all watched namespaces that match `filter`, by a full scan.
+    pub fn select_all(&self, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.scopes
             .iter()
-            .flat_map(|scope| scope.store.state_filter(&wanted))
+            .flat_map(|scope| scope.store.state_filter(&filter))
             .collect()
     }
 
@@ -104,40 +104,40 @@ where
     }
 }
 
-/// Which objects may be about the topics of a cluster: among thousands they are not looked for one
-/// by one. Whoever asks looks at the objects themselves, so one too many does no harm.
+/// An index of `RivvenTopic` objects by cluster and topic, which avoids scanning thousands. Callers
+/// check the objects themselves, so a stale entry is harmless.
 ///
-/// Each is `home/cluster/topic/namespace/name`, none of which has a slash.
+/// Each entry is `cluster-namespace/cluster/topic/namespace/name`. No part contains a slash.
 #[derive(Clone, Default)]
 pub struct TopicNames(Arc<Mutex<BTreeSet<String>>>);
 
 impl TopicNames {
-    /// An object was seen. Called before it is reconciled.
+    /// Adds an object. Must be called before the object is reconciled.
     pub fn insert(&self, topic: &RivvenTopic) {
         self.0.lock().insert(path(topic));
     }
 
-    /// An object is gone. The others about its topic.
+    /// Removes a deleted object, and returns the others that name its topic.
     pub fn remove(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
         self.0.lock().remove(&path(topic));
         self.duplicates(topic)
     }
 
-    /// Namespace and name of the other objects about the same topic.
+    /// Returns the namespace and name of the other objects that name the same topic.
     pub fn duplicates(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
         let own = (topic.namespace().unwrap_or_default(), topic.name_any());
         let (home, cluster) = topic.spec.cluster_ref.target(&own.0);
-        let mut about = self.of_topic(home, cluster, &topic.topic_name());
-        about.retain(|other| *other != own);
-        about
+        let mut others = self.of_topic(home, cluster, &topic.topic_name());
+        others.retain(|other| *other != own);
+        others
     }
 
-    /// Namespace and name of the objects about a topic of a cluster.
+    /// Returns the namespace and name of the objects that name a topic of a cluster.
     pub fn of_topic(&self, home: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
         self.under(&format!("{home}/{cluster}/{topic}/"))
     }
 
-    /// Namespace and name of the objects about any topic of a cluster, or of any.
+    /// Returns the namespace and name of the objects that refer to a cluster, or to any if `None`.
     pub fn of(&self, cluster: Option<(&str, &str)>) -> Vec<(String, String)> {
         self.under(
             &cluster.map_or_else(String::new, |(home, cluster)| format!("{home}/{cluster}/")),
@@ -240,8 +240,8 @@ impl Caches {
         found.is_some_and(|found| found.0.as_ref().is_ok_and(predicate))
     }
 
-    /// Waits until an object can be reconciled: what is there was listed, and elsewhere too, or it
-    /// cannot be read. Before that "not in the cache" means nothing.
+    /// Waits until the caches of the object's namespace have synced, and all others have synced or
+    /// are failing. Until then, a cache miss does not prove that an object is absent.
     pub async fn synced(&self, object: &ObjectMeta) {
         self.progress
             .wait(object.namespace.as_deref().unwrap_or_default())

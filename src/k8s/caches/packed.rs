@@ -1,5 +1,5 @@
-//! Objects as what distinguishes them from one that is like them. There may be thousands of topics,
-//! one much like the other, and as values each takes more than 4 KiB.
+//! Compresses cached objects, with a similar object as the dictionary. There may be thousands of
+//! similar topics, and each takes more than 4 KiB when parsed.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -16,45 +16,45 @@ use serde_json::{Value, json};
 use super::shallow::Shallow;
 use crate::api::RivvenTopic;
 
-/// An object as a watch cache keeps it.
+/// A compressed object in a watch cache.
 #[derive(Clone, Debug)]
 pub struct Packed<K> {
-    /// What the object is known by, and no more.
+    /// Only name, namespace, uid, resource version and generation.
     meta: ObjectMeta,
-    /// All the rest, as text, told by what differs from another object's text.
-    difference: Box<[u8]>,
-    like: Arc<[u8]>,
-    /// Why it is not all there.
-    lacking: Option<Box<str>>,
+    /// The rest of the object as compressed JSON.
+    compressed: Box<[u8]>,
+    dictionary: Arc<[u8]>,
+    /// The reason why the object was truncated.
+    error: Option<Box<str>>,
     kind: PhantomData<fn() -> K>,
 }
 
-/// The text that the next object is probably like.
+/// The current dictionary: the last text that compressed badly with the one before.
 static LAST: LazyLock<Mutex<Arc<[u8]>>> = LazyLock::new(Mutex::default);
 
-/// What `text` differs in from the last that was unlike those before, and which that is.
+/// Returns the compressed `text` and its dictionary.
 fn pack(text: &str) -> (Box<[u8]>, Arc<[u8]>) {
     let mut last = LAST.lock();
-    let mut difference = compress_prepend_size_with_dict(text.as_bytes(), &last);
-    if difference.len() > text.len() / 4 {
+    let mut compressed = compress_prepend_size_with_dict(text.as_bytes(), &last);
+    if compressed.len() > text.len() / 4 {
         *last = text.as_bytes().into();
-        difference = compress_prepend_size_with_dict(text.as_bytes(), &last);
+        compressed = compress_prepend_size_with_dict(text.as_bytes(), &last);
     }
-    (difference.into_boxed_slice(), Arc::clone(&last))
+    (compressed.into_boxed_slice(), Arc::clone(&last))
 }
 
 impl<K> Packed<K>
 where
     K: Resource<DynamicType = ()> + DeserializeOwned,
 {
-    /// The object, or why it cannot be read as its type.
+    /// Returns the object, or the reason why it is malformed.
     pub fn unpack(&self) -> Result<K, String> {
-        if let Some(why) = &self.lacking {
+        if let Some(why) = &self.error {
             return Err(why.to_string());
         }
         let text = self.text()?;
         let mut object = serde_json::from_slice::<K>(&text).or_else(|_| {
-            // Once more, for words that name the field.
+            // Parse again, for an error message that names the field.
             serde_json::from_slice::<Shallow>(&text)
                 .map_err(|error| error.to_string())?
                 .read()
@@ -65,9 +65,8 @@ where
 }
 
 impl Packed<RivvenTopic> {
-    /// A topic of which no more is known than which it is, and of which cluster: what can be told
-    /// of an object that cannot be read as its type. It is there all the same, and whoever looks
-    /// for what manages a topic must find it.
+    /// Returns a topic with only its metadata, `clusterRef` and `topicName`. A malformed object
+    /// still exists, and must be found when the owner of a topic is looked up.
     pub fn outline(&self) -> Option<RivvenTopic> {
         let Shallow(object) = serde_json::from_slice(&self.text().ok()?).ok()?;
         let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
@@ -81,7 +80,7 @@ impl Packed<RivvenTopic> {
         Some(topic)
     }
 
-    /// The topic, or its outline.
+    /// Returns the topic, or its outline if it is malformed.
     pub fn at_least_outline(&self) -> Option<RivvenTopic> {
         self.unpack().ok().or_else(|| self.outline())
     }
@@ -89,11 +88,11 @@ impl Packed<RivvenTopic> {
 
 impl<K> Packed<K> {
     fn text(&self) -> Result<Vec<u8>, String> {
-        decompress_size_prepended_with_dict(&self.difference, &self.like)
+        decompress_size_prepended_with_dict(&self.compressed, &self.dictionary)
             .map_err(|error| error.to_string())
     }
 
-    /// Puts back what the text does not have.
+    /// Restores the metadata that is stored outside the compressed text.
     fn name(&self, meta: &mut ObjectMeta) {
         let known = self.meta.clone();
         (meta.name, meta.namespace, meta.uid) = (known.name, known.namespace, known.uid);
@@ -103,7 +102,7 @@ impl<K> Packed<K> {
 
 impl<K> From<Shallow> for Packed<K> {
     fn from(mut shallow: Shallow) -> Self {
-        let lacking = shallow.lean().err().map(String::into_boxed_str);
+        let error = shallow.lean().err().map(String::into_boxed_str);
         let (Shallow(mut object), mut meta) = (shallow, ObjectMeta::default());
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
             meta.generation = metadata
@@ -116,12 +115,12 @@ impl<K> From<Shallow> for Packed<K> {
             (meta.name, meta.namespace, meta.uid) = (take("name"), take("namespace"), take("uid"));
             meta.resource_version = take("resourceVersion");
         }
-        let (difference, like) = pack(&object.to_string());
+        let (compressed, dictionary) = pack(&object.to_string());
         Self {
             meta,
-            difference,
-            like,
-            lacking,
+            compressed,
+            dictionary,
+            error,
             kind: PhantomData,
         }
     }
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_out_as_it_went_in_but_for_what_nobody_reads() {
+    fn round_trip_drops_only_unused_metadata() {
         let packed = packed(&json!({ "clusterRef": { "name": "x" }, "partitions": 3 }));
         assert_eq!(
             (packed.meta().name.as_deref(), packed.meta().uid.as_deref()),
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_that_are_alike_each_takes_little() {
+    fn similar_topics_compress_well() {
         let size = |nth: usize| {
             let message =
                 format!("topic t-{nth} was read back: 1 partitions, configuration as wanted");
@@ -205,25 +204,25 @@ mod tests {
                 packed.text().unwrap().len(),
                 object.to_string().len() - format!("\"name\":{nth}").len()
             );
-            packed.difference.len()
+            packed.compressed.len()
         };
         size(0);
         assert!((1000..2000).all(|nth| size(nth) < 64), "{}", size(1000));
     }
 
     #[test]
-    fn one_that_is_too_large_is_still_found_by_its_topic() {
+    fn oversized_topic_is_still_found_by_name() {
         let labels = json!({ "a": "x".repeat(1 << 20) });
         let packed = packed(
             &json!({ "clusterRef": { "name": "x" }, "topicName": "orders", "topicLabels": labels }),
         );
         assert!(packed.unpack().unwrap_err().starts_with("spec takes more"));
-        assert!(packed.difference.len() + packed.like.len() < 4096);
+        assert!(packed.compressed.len() + packed.dictionary.len() < 4096);
         assert_eq!(packed.at_least_outline().unwrap().topic_name(), "orders");
     }
 
     #[test]
-    fn what_cannot_be_read_is_known_and_says_why() {
+    fn malformed_topic_keeps_its_name_and_reports_the_error() {
         let packed = packed(&json!({ "clusterRef": 1 }));
         assert_eq!(packed.meta().name.as_deref(), Some("t"));
         let words = packed.unpack().unwrap_err();

@@ -1,5 +1,4 @@
-//! Which watches have listed all objects, and which of them cannot. Before a watch has, "not in the
-//! cache" means nothing.
+//! Tracks which watches have synced and which are failing. A cache miss means nothing before sync.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,23 +11,20 @@ use tokio::time::Instant;
 
 use crate::errors::cause;
 
-/// How long a watch may be without an answer before it counts as blind. One that is refused does at
-/// once.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// A watch is failing after this long without a response, or at once if it is refused.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A watch that goes on after an error says nothing until something changes. A watch that fails
-/// again does so within this time: the watcher waits up to a minute before it tries again, and then
-/// for an answer.
-const QUIET: Duration = Duration::from_mins(3);
+/// A recovered watch is silent until something changes, so it counts as recovered this long after
+/// its last error. The watcher backs off for up to a minute, and then waits for a response.
+const RECOVERY: Duration = Duration::from_mins(3);
 
-/// Kinds that an installation may lack whose definitions and rights are of an earlier release. Only
-/// backups and restores need them.
-const RECENT: [&str; 3] = ["RivvenBackup", "RivvenRestore", "CronJob"];
+/// Kinds that the CRDs and RBAC of an earlier release lack. Only backups and restores need them.
+const OPTIONAL: [&str; 3] = ["RivvenBackup", "RivvenRestore", "CronJob"];
 
 /// A namespace, or all of them.
 pub type Scope = Option<String>;
 
-/// The watches, and what is known of them. Cheap to clone.
+/// The sync state of all watches. Cheap to clone.
 #[derive(Clone)]
 pub struct Progress(watch::Sender<Vec<Watch>>);
 
@@ -36,7 +32,7 @@ struct Watch {
     scope: Scope,
     kind: String,
     listed: bool,
-    /// The last error, while it matters.
+    /// The last error, until an event shows that the watch has recovered.
     failure: Option<Failure>,
 }
 
@@ -47,20 +43,20 @@ struct Failure {
     why: String,
 }
 
-/// What cannot be read in one scope.
+/// The kinds that cannot be read in one scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
     /// A namespace, or all of them.
     pub scope: Scope,
     /// The kinds.
     pub kinds: Vec<String>,
-    /// Whether there are no others.
+    /// True if no kind of the scope can be read.
     entirely: bool,
-    /// Whether all of them were read before: what is known of them is of then.
+    /// True if all these kinds synced earlier, so that their caches are stale, not empty.
     listed: bool,
-    /// Whether the API server said no.
+    /// True if the API server refused the request.
     refused: bool,
-    /// Why the first of them cannot be read.
+    /// The error of the first kind.
     why: String,
 }
 
@@ -90,7 +86,7 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// A scope, for a person.
+/// Formats a scope for a message.
 pub fn describe_scope(scope: &Scope) -> String {
     scope.as_ref().map_or_else(
         || "all namespaces".to_owned(),
@@ -105,7 +101,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// One more watch. What is returned is told of everything that it brings.
+    /// Registers a watch. Returns the callback for its events.
     pub fn register<K: Resource<DynamicType = ()>>(
         &self,
         scope: &Scope,
@@ -132,78 +128,76 @@ impl Progress {
         let sender = self.0.clone();
         move |event| {
             sender
-                .send_if_modified(|all| all.get_mut(index).is_some_and(|watch| watch.hears(event)));
+                .send_if_modified(|all| all.get_mut(index).is_some_and(|watch| watch.apply(event)));
         }
     }
 
-    /// Waits until a reconcile in a namespace can tell what is absent: all there was listed, and
-    /// all elsewhere too, or it cannot be. What cannot be read must not hold the other namespaces
-    /// up; [`stale_scopes`](Self::stale_scopes) tells of it.
+    /// Waits until the watches that a namespace needs have synced, and all others have synced or
+    /// are failing. Those must not block it; [`stale_scopes`](Self::stale_scopes) reports them.
     pub(crate) async fn wait(&self, namespace: &str) {
-        let is_needed = |watch: &Watch| watch.covers(namespace) && !watch.is_recent();
+        let is_needed = |watch: &Watch| watch.covers(namespace) && !watch.is_optional();
         let ready = |all: &Vec<Watch>| {
             all.iter()
-                .all(|watch| watch.listed || (!is_needed(watch) && watch.is_blind()))
+                .all(|watch| watch.listed || (!is_needed(watch) && watch.is_failing()))
         };
         // The sender is ours, so it cannot be gone.
         let _ = self.0.subscribe().wait_for(ready).await;
     }
 
-    /// Where the objects of a kind cannot be read: there "not in the cache" means nothing, and what
-    /// is in it may be outdated.
+    /// Returns the scopes in which the cache of a kind may be incomplete or stale.
     pub fn stale_scopes<K: Resource<DynamicType = ()>>(&self) -> Vec<Scope> {
         let kind = K::kind(&());
         let all = self.0.borrow();
         let unread = all
             .iter()
-            .filter(|watch| watch.kind == kind && (!watch.listed || watch.is_blind()));
+            .filter(|watch| watch.kind == kind && (!watch.listed || watch.is_failing()));
         unread.map(|watch| watch.scope.clone()).collect()
     }
 
-    /// The same for one namespace.
+    /// Returns the stale scope that covers a namespace, if any.
     pub fn stale_in<K: Resource<DynamicType = ()>>(&self, namespace: &str) -> Option<Scope> {
         self.stale_scopes::<K>()
             .into_iter()
             .find(|scope| scope.as_deref().is_none_or(|only| only == namespace))
     }
 
-    /// Tells when a watch has listed, failed or recovered.
+    /// Returns a receiver that is notified when a watch syncs, fails or recovers.
     pub fn changes(&self) -> watch::Receiver<impl Sized + use<>> {
         self.0.subscribe()
     }
 
-    /// Makes those who wait check again: time alone makes a watch blind, too.
+    /// Wakes all waiters, because a watch that times out sends no notification.
     pub fn wake(&self) {
         self.0.send_modify(|_| {});
     }
 
-    /// Whether there is a scope of which everything was listed, and no watch that may still list in
-    /// time.
+    /// Returns whether at least one scope has synced, and every watch has synced or is failing.
     pub fn is_ready(&self) -> bool {
         let all = self.0.borrow();
-        let is_read =
-            |one: &Watch| watches(&all, &one.scope).all(|watch| watch.listed || watch.is_recent());
-        all.iter().all(|watch| watch.listed || watch.is_blind()) && all.iter().any(is_read)
+        let is_read = |one: &Watch| {
+            watches(&all, &one.scope).all(|watch| watch.listed || watch.is_optional())
+        };
+        all.iter().all(|watch| watch.listed || watch.is_failing()) && all.iter().any(is_read)
     }
 
-    /// What cannot be read, one for each scope.
+    /// Returns the unreadable kinds of each scope that has any.
     pub fn unreadable(&self) -> Vec<Unreadable> {
         let all = self.0.borrow();
         let scopes: BTreeSet<&Scope> = all.iter().map(|watch| &watch.scope).collect();
-        let blind = |scope: &Scope| {
-            let (blind, sees): (Vec<_>, Vec<_>) =
-                watches(&all, scope).partition(|watch| watch.is_blind());
-            let failure = blind.first()?.failure.as_ref()?;
+        let failing = |scope: &Scope| {
+            let (failing, healthy): (Vec<_>, Vec<_>) =
+                watches(&all, scope).partition(|watch| watch.is_failing());
+            let failure = failing.first()?.failure.as_ref()?;
             Some(Unreadable {
                 scope: scope.clone(),
-                kinds: blind.iter().map(|watch| watch.kind.clone()).collect(),
-                entirely: sees.is_empty(),
-                listed: blind.iter().all(|watch| watch.listed),
+                kinds: failing.iter().map(|watch| watch.kind.clone()).collect(),
+                entirely: healthy.is_empty(),
+                listed: failing.iter().all(|watch| watch.listed),
                 refused: failure.refused,
                 why: failure.why.clone(),
             })
         };
-        scopes.into_iter().filter_map(blind).collect()
+        scopes.into_iter().filter_map(failing).collect()
     }
 }
 
@@ -212,28 +206,28 @@ fn watches<'a>(all: &'a [Watch], scope: &'a Scope) -> impl Iterator<Item = &'a W
 }
 
 impl Watch {
-    fn is_recent(&self) -> bool {
-        RECENT.contains(&self.kind.as_str())
+    fn is_optional(&self) -> bool {
+        OPTIONAL.contains(&self.kind.as_str())
     }
 
     fn covers(&self, namespace: &str) -> bool {
         self.scope.as_deref().is_none_or(|only| only == namespace)
     }
 
-    fn is_blind(&self) -> bool {
-        let goes_on = |failure: &&Failure| self.listed && failure.last.elapsed() > QUIET;
-        let failure = self.failure.as_ref().filter(|failure| !goes_on(failure));
-        failure.is_some_and(|failure| failure.refused || failure.since.elapsed() >= PATIENCE)
+    fn is_failing(&self) -> bool {
+        let recovered = |failure: &&Failure| self.listed && failure.last.elapsed() > RECOVERY;
+        let failure = self.failure.as_ref().filter(|failure| !recovered(failure));
+        failure.is_some_and(|failure| failure.refused || failure.since.elapsed() >= TIMEOUT)
     }
 
-    /// Says whether that changes what others wait for.
-    fn hears<K>(&mut self, event: &watcher::Result<watcher::Event<K>>) -> bool {
-        let before = (self.listed, self.is_blind());
+    /// Records an event. Returns whether waiters must be notified.
+    fn apply<K>(&mut self, event: &watcher::Result<watcher::Event<K>>) -> bool {
+        let before = (self.listed, self.is_failing());
         match event {
             Ok(watcher::Event::InitDone) => (self.listed, self.failure) = (true, None),
-            // The beginning of a listing is told before it is asked for.
+            // `Init` precedes the list request, so it proves nothing.
             Ok(watcher::Event::Init) => {}
-            // A long listing is an answer.
+            // A long list that makes progress does not time out.
             Ok(watcher::Event::InitApply(_)) => {
                 if let Some(failure) = &mut self.failure {
                     (failure.since, failure.refused) = (Instant::now(), false);
@@ -242,12 +236,12 @@ impl Watch {
             Ok(watcher::Event::Apply(_) | watcher::Event::Delete(_)) => self.failure = None,
             Err(error) => {
                 let now = Instant::now();
-                // After an earlier error from which the watch has recovered, patience begins anew.
-                let lasts = self
+                // The timeout restarts if the watch has recovered from the previous error.
+                let ongoing = self
                     .failure
                     .as_ref()
-                    .filter(|failure| !self.listed || failure.last.elapsed() <= QUIET);
-                let since = lasts.map_or(now, |failure| failure.since);
+                    .filter(|failure| !self.listed || failure.last.elapsed() <= RECOVERY);
+                let since = ongoing.map_or(now, |failure| failure.since);
                 let refusal = refusal(error);
                 let why = refusal.map_or_else(|| cause(error), str::to_owned);
                 self.failure = Some(Failure {
@@ -258,18 +252,18 @@ impl Watch {
                 });
             }
         }
-        before != (self.listed, self.is_blind())
+        before != (self.listed, self.is_failing())
     }
 }
 
-/// The API server's words, if it refused: the rights are missing, or went with the namespace.
+/// Returns the API server's message if it refused: permissions, namespace or kind are missing.
 fn refusal(error: &watcher::Error) -> Option<&str> {
     use watcher::Error::{InitialListFailed, WatchFailed, WatchStartFailed};
     match error {
-        InitialListFailed(kube::Error::Api(said))
-        | WatchStartFailed(kube::Error::Api(said))
-        | WatchFailed(kube::Error::Api(said)) => {
-            matches!(said.code, 401 | 403 | 404).then_some(said.message.as_str())
+        InitialListFailed(kube::Error::Api(status))
+        | WatchStartFailed(kube::Error::Api(status))
+        | WatchFailed(kube::Error::Api(status)) => {
+            matches!(status.code, 401 | 403 | 404).then_some(status.message.as_str())
         }
         _ => None,
     }

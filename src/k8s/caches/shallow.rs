@@ -1,9 +1,7 @@
-//! Custom resources, read one by one, so that an object which cannot be read does not hide the
-//! others.
+//! Parses custom resources one by one, so that a malformed object does not hide the others.
 //!
-//! `serde_json` refuses a whole answer in which anything is nested more than 128 levels deep, and
-//! the API server stores 10 000. One `config` of one RivvenConnect would so hide every
-//! RivvenConnect from an operator that starts.
+//! `serde_json` rejects a whole response that is nested more than 128 levels deep, and the API
+//! server stores 10 000. One deep `config` would hide every RivvenConnect from a starting operator.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,16 +18,14 @@ use serde_json::{Map, Value, json};
 use crate::k8s::remembered::restore;
 use crate::names;
 
-/// An object is nested less deep than this, or malformed. It leaves room for what is around it in a
-/// list.
+/// An object nested this deep is malformed. The limit leaves room for the enclosing list.
 const LEVELS: usize = 120;
 
-/// How much memory the spec of an object may take, in bytes, or the object is malformed. Some 300
-/// connectors do.
-const LARGEST: usize = 512 * 1024;
+/// A spec that takes more memory than this is malformed. It is enough for about 300 connectors.
+const MAX_BYTES: usize = 512 * 1024;
 
-/// The metadata that is read of an object. Labels and owners are not.
-const READ: [&str; 9] = [
+/// The metadata fields that the operator reads. Labels and owners are not among them.
+const KEPT_METADATA: [&str; 9] = [
     "name",
     "namespace",
     "uid",
@@ -41,8 +37,8 @@ const READ: [&str; 9] = [
     "annotations",
 ];
 
-/// An object as JSON but for what lies too deep, and for `managedFields`: nobody here reads them,
-/// and they lie deeper than what they are about.
+/// An object as JSON, cut off at the depth limit and without `managedFields`, which are unused and
+/// nested deeper than the fields that they describe.
 #[derive(Clone, Debug)]
 pub struct Shallow(pub Value);
 
@@ -58,12 +54,12 @@ impl<'de> Deserialize<'de> for Shallow {
 }
 
 impl Shallow {
-    /// The object's metadata.
+    /// Returns the object's metadata.
     pub fn metadata(&self) -> ObjectMeta {
         ObjectMeta::deserialize(&self.0["metadata"]).unwrap_or_default()
     }
 
-    /// The object as its type, or why it cannot be read as that.
+    /// Returns the typed object, or the reason why it is malformed.
     pub fn read<K: DeserializeOwned>(&self) -> Result<K, String> {
         if depth(&self.0) >= LEVELS {
             return Err(format!(
@@ -77,32 +73,32 @@ impl Shallow {
 }
 
 impl Shallow {
-    /// Drops what no cache needs: whoever may write the object could fill the operator's memory with
-    /// it. The answer says why the object cannot be read, if it is too large.
+    /// Drops the fields that no cache needs, because a user could fill the operator's memory with
+    /// them. Fails if the spec is too large.
     pub(crate) fn lean(&mut self) -> Result<(), String> {
         if let Some(metadata) = self.0.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.retain(|field, _| READ.contains(&field.as_str()));
-            if let Some(notes) = metadata
+            metadata.retain(|field, _| KEPT_METADATA.contains(&field.as_str()));
+            if let Some(annotations) = metadata
                 .get_mut("annotations")
                 .and_then(Value::as_object_mut)
             {
-                notes.retain(|note, _| note.starts_with(names::PREFIX));
+                annotations.retain(|key, _| key.starts_with(names::PREFIX));
             }
         }
-        if weight(&self.0["status"]) > LARGEST {
-            // The next reconcile writes it anew.
+        if memory_of(&self.0["status"]) > MAX_BYTES {
+            // The next reconcile rewrites it.
             self.0["status"] = json!({ "phase": self.0["status"]["phase"] });
         }
-        if weight(&self.0["spec"]) <= LARGEST {
+        if memory_of(&self.0["spec"]) <= MAX_BYTES {
             return Ok(());
         }
         let spec = &self.0["spec"];
-        // Whoever looks for what manages a topic must find it.
+        // Keep enough to find the object that manages a topic.
         self.0["spec"] =
             json!({ "clusterRef": spec["clusterRef"], "topicName": spec["topicName"] });
         Err(format!(
             "spec takes more than {} KiB of memory: divide it among several objects",
-            LARGEST / 1024
+            MAX_BYTES / 1024
         ))
     }
 }
@@ -117,12 +113,12 @@ impl<K: DeserializeOwned> From<Shallow> for DeserializeGuard<K> {
     }
 }
 
-/// An object as a watch brings it: kube's own guard reads all of it before it guards anything.
+/// A watched object, parsed through [`Shallow`]. kube's own guard parses all levels first.
 #[derive(Clone, Debug)]
 pub struct Each<K>(pub K);
 
 impl<K> Each<K> {
-    /// The event about the object itself.
+    /// Unwraps the object in an event.
     pub fn of(event: watcher::Event<Self>) -> watcher::Event<K> {
         match event {
             watcher::Event::Apply(Self(object)) => watcher::Event::Apply(object),
@@ -169,7 +165,7 @@ impl<K: Resource> Resource for Each<K> {
     }
 }
 
-/// Reads so many levels, and skips what is below: that needs no stack.
+/// Parses this many levels and skips deeper ones, which needs no stack.
 struct Levels(usize);
 
 impl<'de> DeserializeSeed<'de> for Levels {
@@ -235,21 +231,20 @@ impl<'de> Visitor<'de> for Levels {
     }
 }
 
-/// About how much memory a value takes, in bytes.
-fn weight(value: &Value) -> usize {
+/// Estimates the memory that a value takes, in bytes.
+fn memory_of(value: &Value) -> usize {
     let inner = match value {
         Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Array(items) => items.iter().map(memory_of).sum(),
         Value::Object(fields) => fields
             .iter()
-            .map(|(name, field)| size_of::<String>() + name.len() + weight(field))
+            .map(|(name, field)| size_of::<String>() + name.len() + memory_of(field))
             .sum(),
         _ => 0,
     };
     size_of::<Value>() + inner
 }
 
-/// How many objects and lists are around the innermost value.
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
@@ -258,7 +253,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// The field that is the deepest, as far as its name says something: `spec.sources[0].config`.
+/// Returns the first four segments of the deepest path, such as `spec.sources[0].config`.
 fn deepest(object: &Value) -> String {
     let (mut path, mut at) = (String::new(), object);
     for _ in 0..4 {
@@ -300,7 +295,7 @@ mod tests {
     use super::*;
     use crate::api::RivvenConnect;
 
-    /// As the API server sends it: with levels that `serde_json` would not even write from a value.
+    /// Builds JSON text, because it is nested deeper than `serde_json` can handle as a value.
     fn connect(name: &str, levels: usize) -> String {
         let config = format!("{}1{}", "{\"a\":".repeat(levels), "}".repeat(levels));
         let source = format!(
@@ -313,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_nested_too_deeply_hides_no_other() {
+    fn deeply_nested_object_does_not_hide_others() {
         let items = [
             connect("flat", 3),
             connect("deep", 125),
@@ -330,17 +325,17 @@ mod tests {
         assert_eq!(names, ["flat", "deep", "deepest", "last"]);
         let readable: Vec<bool> = list.iter().map(|connect| connect.0.0.is_ok()).collect();
         assert_eq!(readable, [true, false, false, true]);
-        let words = &list.items[1].0.0.as_ref().unwrap_err().error;
+        let error = &list.items[1].0.0.as_ref().unwrap_err().error;
         assert_eq!(
-            words,
+            error,
             "spec.sources[0].config is nested 120 levels deep or more"
         );
         assert!(list.items[0].meta().managed_fields.is_none());
     }
 
     #[test]
-    fn whoever_writes_an_object_does_not_fill_the_memory() {
-        let long = "x".repeat(LARGEST);
+    fn oversized_fields_are_not_cached() {
+        let long = "x".repeat(MAX_BYTES);
         let object = |config: &str, message: &str| {
             let source = json!({ "name": "s", "connector": "datagen", "topic": "t", "config": { "a": config } });
             json!({
@@ -358,11 +353,11 @@ mod tests {
             read.map_err(Box::new)
         };
         let connect = read(object("short", &long)).unwrap();
-        let (notes, status) = (
+        let (annotations, status) = (
             connect.metadata.annotations.unwrap(),
             connect.status.unwrap(),
         );
-        assert_eq!(notes.len(), 1);
+        assert_eq!(annotations.len(), 1);
         assert_eq!(connect.metadata.labels, None);
         assert_eq!(connect.metadata.finalizers.unwrap().len(), 1);
         assert!(status.phase.is_some() && status.message.is_none());
@@ -370,15 +365,15 @@ mod tests {
         let refused = read(object(&long, "short")).unwrap_err();
         assert!(refused.error.starts_with("spec takes more than 512 KiB"));
         assert_eq!(refused.metadata.annotations.unwrap().len(), 1);
-        // As one text, a number is two bytes.
-        let many = json!({ "a": vec![1; LARGEST / 8] });
+        // Each number takes only two bytes as text, but far more in memory.
+        let many = json!({ "a": vec![1; MAX_BYTES / 8] });
         let mut object = object("short", "short");
         object["spec"]["sources"][0]["config"] = many;
         read(object).unwrap_err();
     }
 
     #[test]
-    fn what_cannot_be_read_says_where() {
+    fn parse_error_names_the_field() {
         let object = json!({ "metadata": { "name": "c" }, "spec": { "clusterRef": { "name": "x" }, "replicas": "two" } });
         let Each(DeserializeGuard::<RivvenConnect>(read)) = serde_json::from_value(object).unwrap();
         let unreadable = read.unwrap_err();

@@ -1,5 +1,4 @@
-//! Writing one desired object: created if absent, replaced if ours and different, never touched
-//! otherwise.
+//! Creates, replaces and deletes owned objects.
 
 use kube::api::{DynamicObject, PostParams, PropagationPolicy};
 use kube::core::GroupVersionKind;
@@ -15,7 +14,7 @@ use crate::k8s::{compare, written};
 /// Field manager of every write.
 pub const MANAGER: &str = "rivven-operator";
 
-/// The API for a manifest's kind in its namespace.
+/// Returns the API for a manifest's kind and namespace.
 fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepError> {
     let text = |pointer: &str| {
         manifest
@@ -37,9 +36,8 @@ fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepE
 }
 
 impl Executor {
-    /// Replaces the live object by the desired one, or creates it, and notes what the API server
-    /// made of it. Says what was done. A `live` one without uid is what is left of an earlier
-    /// object of the name.
+    /// Creates or replaces an object, records the response, and returns the Event message. A `live`
+    /// object without a uid holds the fields carried over from a deleted one.
     pub(crate) async fn write(
         &self,
         desired: Option<&Value>,
@@ -51,12 +49,12 @@ impl Executor {
                 "the object was not rendered".to_owned(),
             ));
         };
-        let is_there = live.is_some_and(|live| !live["metadata"]["uid"].is_null());
+        let exists = live.is_some_and(|live| !live["metadata"]["uid"].is_null());
         let mut object = match live {
             Some(live) => merged(desired, live),
             None => with_hashes(desired),
         };
-        // The data of a Secret is not part of the hash, because a digest of a token must stay secret too.
+        // A Secret's data is not hashed, because a digest of a token must stay secret too.
         if let Some(secret) = secret {
             object["stringData"] = secret;
         }
@@ -68,20 +66,20 @@ impl Executor {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
         };
-        // Both fail with 409 and write nothing if the object has changed or appeared since it was read.
-        let made = if is_there {
+        // Both fail with 409 if the object has changed or appeared since it was read.
+        let stored = if exists {
             json!(api.replace(&object.name_any(), &params, &object).await?)
         } else {
             json!(api.create(&params, &object).await?)
         };
-        written::record(&self.memory, desired, &made);
+        written::record(&self.memory, desired, &stored);
         let text = |pointer| desired.pointer(pointer).and_then(Value::as_str);
         let [kind, name] = ["/kind", "/metadata/name"].map(|of| text(of).unwrap_or_default());
         let done = match live {
-            Some(live) if is_there && compare::was_changed_by_others(desired, live) => {
+            Some(live) if exists && compare::was_changed_by_others(desired, live) => {
                 "brought back to what is wanted"
             }
-            _ if is_there => "updated",
+            _ if exists => "updated",
             _ => "created",
         };
         Ok(format!("{kind} {name} {done}"))
@@ -105,7 +103,7 @@ pub(crate) async fn delete_owned(
 /// Bytes of randomness in an admin token.
 const TOKEN_BYTES: usize = 32;
 
-/// A new token for the admin API of the brokers, or whatever else nobody is to guess.
+/// Generates a random secret, such as a token for the brokers' admin API.
 pub(crate) fn random_hex() -> Result<String, StepError> {
     use std::fmt::Write;
     let mut bytes = [0_u8; TOKEN_BYTES];

@@ -1,4 +1,4 @@
-//! Why a step did not take effect.
+//! The errors of steps.
 
 use crate::errors::in_words;
 
@@ -11,24 +11,23 @@ pub enum StepError {
     /// This process does not lead, or its lease is about to run out.
     #[error("this process does not hold the lease")]
     NotLeading,
-    /// The object changed since it was looked at; the next reconcile decides anew. Not a fault.
+    /// A conflict: the object changed since it was observed, so reconcile again. Not a fault.
     #[error("the object changed meanwhile: {0}")]
     Moved(String),
-    /// The API server holds the step back for now: a disruption budget, a quota of requests. Not a
-    /// fault.
+    /// A disruption budget or a rate limit blocks the step for now. Not a fault.
     #[error("held back: {0}")]
     Held(String),
-    /// The API server or a broker refused what may be refused: that is noted, the next reconcile
-    /// takes it into account, and other steps go on. Not a fault.
+    /// An expected rejection by the API server or a broker. It is recorded for the next reconcile,
+    /// and other steps may continue. Not a fault.
     #[error("refused: {0}")]
     Noted(String),
-    /// The API server refused or did not answer.
+    /// The API server returned an error or did not respond.
     #[error("{}", in_words(.0))]
     Kubernetes(Box<kube::Error>),
-    /// The broker refused or did not answer.
+    /// The broker returned an error or did not respond.
     #[error(transparent)]
     Broker(crate::broker::Error),
-    /// A defect of the operator.
+    /// A bug in the operator.
     #[error("{0}")]
     Internal(String),
 }
@@ -38,22 +37,20 @@ impl From<kube::Error> for StepError {
         match &error {
             kube::Error::Api(status) if status.code == 409 => Self::Moved(in_words(&error)),
             kube::Error::Api(status) if status.code == 429 => Self::Held(in_words(&error)),
-            // The API server calls it an internal error: there is a budget beside the operator's
-            // own.
+            // The API server reports a second budget for the pod as an internal error.
             kube::Error::Api(status)
                 if status.message.contains("more than one PodDisruptionBudget") =>
             {
                 Self::Held(in_words(&error))
             }
-            // The object goes with its namespace. Nothing can be made there meanwhile, and nothing
-            // need be.
-            kube::Error::Api(status) if is_namespace_going(status) => Self::Moved(in_words(&error)),
+            // The object is being deleted with its namespace, so nothing needs to be created.
+            kube::Error::Api(status) if is_terminating(status) => Self::Moved(in_words(&error)),
             _ => Self::Kubernetes(Box::new(error)),
         }
     }
 }
 
-fn is_namespace_going(status: &kube::core::Status) -> bool {
+fn is_terminating(status: &kube::core::Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes
         .into_iter()
@@ -84,8 +81,7 @@ impl StepError {
         matches!(self, Self::Noted(_))
     }
 
-    /// Whether the API server or the broker understood the request and will not do it: a rule, a
-    /// quota, a missing right.
+    /// Returns whether the request was rejected, such as by a policy, a quota or RBAC.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Kubernetes(error) => {
@@ -96,7 +92,7 @@ impl StepError {
         }
     }
 
-    /// Whether a person should see the failure. Races settle with the next reconcile.
+    /// Returns whether to report the failure to users. Races resolve with the next reconcile.
     pub const fn is_fault(&self) -> bool {
         !matches!(
             self,

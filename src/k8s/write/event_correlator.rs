@@ -1,59 +1,56 @@
-//! Which Events are written one by one, which as one with their number, and which are counted as
-//! told before: thousands of topics become Ready at once, and an Event for each is a write that
-//! nobody reads. The idea is that of client-go's event correlator.
+//! Deduplicates and aggregates Events, like client-go's event correlator. Thousands of topics can
+//! become Ready at once, and an Event for each would be a write that nobody reads.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After this time counting begins anew.
+/// Counts are reset after this time.
 const WINDOW: Duration = Duration::from_mins(10);
 
-/// What makes Events similar.
+/// The key by which Events are aggregated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Similar {
-    /// The object that they are about, or that the objects which they are about have in common, by
-    /// uid.
-    pub(super) among: String,
+    /// The uid of the Events' object, or of the object that groups many objects.
+    pub(super) group: String,
     pub(super) reason: String,
     pub(super) action: String,
-    /// So many different ones are written one by one.
-    pub(super) few: u32,
+    /// The number of distinct Events that are written before aggregation starts.
+    pub(super) burst: u32,
 }
 
-/// What an Event says, and of which object, by uid.
+/// The message of an Event, and the uid of its object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Text {
     pub(super) of: String,
     pub(super) note: String,
 }
 
-/// An Event that was written by itself, by name, and how often it came.
+/// The name and count of an Event that was written individually.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Recorded {
     pub(super) event: String,
     pub(super) count: u32,
 }
 
-/// How one more Event is written.
+/// The way to write an Event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// By itself.
-    Alone,
-    /// By counting the one that says the same.
-    Again(Recorded),
-    /// It was counted, and will be written with others.
-    Together,
-    /// The same, and it is the first since the others were written: the caller has to write them
-    /// before long.
-    TogetherSoon,
+    /// Create a new Event.
+    New,
+    /// Increase the count of an identical Event.
+    Repeat(Recorded),
+    /// Do nothing: a flush of the aggregate is already scheduled.
+    Pending,
+    /// Schedule a flush of the aggregate.
+    Flush,
 }
 
-/// The Event that stands for many.
+/// An aggregated Event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sum {
-    /// How many there were, with those that were written one by one.
+    /// The number of Events, including those that were written individually.
     pub(super) count: u32,
     /// The Event's name, if it was written before.
     pub(super) event: Option<String>,
@@ -63,7 +60,7 @@ pub(super) struct Sum {
 struct Counted {
     until: Instant,
     sum: Sum,
-    /// Somebody is about to write them.
+    /// A flush is scheduled.
     due: bool,
     recorded: HashMap<Text, Recorded>,
 }
@@ -78,9 +75,9 @@ impl EventCorrelator {
         if self
             .0
             .get(similar)
-            .is_none_or(|counted| counted.is_over(now))
+            .is_none_or(|counted| counted.is_expired(now))
         {
-            self.0.retain(|_, counted| !counted.is_over(now));
+            self.0.retain(|_, counted| !counted.is_expired(now));
             let sum = Sum {
                 count: 0,
                 event: None,
@@ -96,25 +93,25 @@ impl EventCorrelator {
             );
         }
         let Some(counted) = self.0.get_mut(similar) else {
-            return Written::Alone;
+            return Written::New;
         };
         if let Some(recorded) = counted.recorded.get_mut(text) {
             recorded.count += 1;
-            return Written::Again(recorded.clone());
+            return Written::Repeat(recorded.clone());
         }
         counted.sum.count += 1;
-        let is_one_of_few = counted.sum.count <= similar.few;
+        let within_burst = counted.sum.count <= similar.burst;
         match (
-            is_one_of_few,
-            std::mem::replace(&mut counted.due, !is_one_of_few),
+            within_burst,
+            std::mem::replace(&mut counted.due, !within_burst),
         ) {
-            (true, _) => Written::Alone,
-            (false, true) => Written::Together,
-            (false, false) => Written::TogetherSoon,
+            (true, _) => Written::New,
+            (false, true) => Written::Pending,
+            (false, false) => Written::Flush,
         }
     }
 
-    /// Notes the name of the Event that was written for this text.
+    /// Records the name of the Event that was written for this text.
     pub(super) fn recorded(&mut self, similar: &Similar, text: Text, event: String) {
         if let Some(counted) = self.0.get_mut(similar) {
             counted
@@ -124,21 +121,21 @@ impl EventCorrelator {
         }
     }
 
-    /// Notes that the Event of this text cannot be counted on: it may have been deleted.
+    /// Forgets the Event of this text, which may have been deleted.
     pub(super) fn lost(&mut self, similar: &Similar, text: &Text) {
         if let Some(counted) = self.0.get_mut(similar) {
             counted.recorded.remove(text);
         }
     }
 
-    /// What is to be written now of those that were counted.
+    /// Returns the aggregate to write, and marks it as flushed.
     pub(super) fn sum(&mut self, similar: &Similar) -> Option<Sum> {
         let counted = self.0.get_mut(similar)?;
         counted.due = false;
         Some(counted.sum.clone())
     }
 
-    /// Notes the name of the Event that was written for them.
+    /// Records the name of the aggregated Event.
     pub(super) fn written(&mut self, similar: &Similar, event: String) {
         if let Some(counted) = self.0.get_mut(similar) {
             counted.sum.event = Some(event);
@@ -147,7 +144,7 @@ impl EventCorrelator {
 }
 
 impl Counted {
-    fn is_over(&self, now: Instant) -> bool {
+    fn is_expired(&self, now: Instant) -> bool {
         now >= self.until && !self.due
     }
 }
@@ -156,14 +153,14 @@ impl Counted {
 mod tests {
     use super::*;
 
-    const FEW: u32 = 10;
+    const BURST: u32 = 10;
 
-    fn similar(among: &str) -> Similar {
+    fn similar(group: &str) -> Similar {
         Similar {
-            among: among.to_owned(),
+            group: group.to_owned(),
             reason: "AsWanted".to_owned(),
             action: "Ready".to_owned(),
-            few: FEW,
+            burst: BURST,
         }
     }
 
@@ -175,88 +172,88 @@ mod tests {
     }
 
     #[test]
-    fn the_first_are_told_alone_and_the_others_counted() {
+    fn events_beyond_the_burst_are_aggregated() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
-        let mut add = |among: &str, of: u32| correlator.add(&similar(among), &text(of), now);
-        for of in 0..FEW {
-            assert_eq!(add("x", of), Written::Alone);
+        let mut add = |group: &str, of: u32| correlator.add(&similar(group), &text(of), now);
+        for of in 0..BURST {
+            assert_eq!(add("x", of), Written::New);
         }
-        assert_eq!(add("x", FEW), Written::TogetherSoon);
-        assert_eq!(add("x", FEW + 1), Written::Together);
+        assert_eq!(add("x", BURST), Written::Flush);
+        assert_eq!(add("x", BURST + 1), Written::Pending);
         assert_eq!(
             add("y", 0),
-            Written::Alone,
+            Written::New,
             "another cluster is another matter"
         );
         assert_eq!(
             correlator.sum(&similar("x")),
             Some(Sum {
-                count: FEW + 2,
+                count: BURST + 2,
                 event: None
             })
         );
         correlator.written(&similar("x"), "x.1".to_owned());
-        let next = correlator.add(&similar("x"), &text(FEW + 2), now);
+        let next = correlator.add(&similar("x"), &text(BURST + 2), now);
         assert_eq!(
             next,
-            Written::TogetherSoon,
+            Written::Flush,
             "after each sum one has to tell the next"
         );
         assert_eq!(
             correlator.sum(&similar("x")),
             Some(Sum {
-                count: FEW + 3,
+                count: BURST + 3,
                 event: Some("x.1".to_owned())
             })
         );
     }
 
     #[test]
-    fn what_was_told_is_counted_and_another_text_is_told() {
+    fn identical_events_are_deduplicated() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
         let (similar, first) = (similar("x"), text(0));
         let other = Text {
             note: "another cause".to_owned(),
             ..first.clone()
         };
-        assert_eq!(correlator.add(&similar, &first, now), Written::Alone);
+        assert_eq!(correlator.add(&similar, &first, now), Written::New);
         assert_eq!(
             correlator.add(&similar, &first, now),
-            Written::Alone,
+            Written::New,
             "it could not be written"
         );
         correlator.recorded(&similar, first.clone(), "x.1".to_owned());
-        for count in 2..2 * FEW {
-            let again = Written::Again(Recorded {
+        for count in 2..2 * BURST {
+            let again = Written::Repeat(Recorded {
                 event: "x.1".to_owned(),
                 count,
             });
             assert_eq!(correlator.add(&similar, &first, now), again);
         }
-        assert_eq!(correlator.add(&similar, &other, now), Written::Alone);
+        assert_eq!(correlator.add(&similar, &other, now), Written::New);
         correlator.lost(&similar, &first);
-        assert_eq!(correlator.add(&similar, &first, now), Written::Alone);
+        assert_eq!(correlator.add(&similar, &first, now), Written::New);
     }
 
     #[test]
-    fn it_begins_anew_when_all_are_told_and_time_has_passed() {
+    fn counts_reset_after_flush_and_window() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
-        for of in 0..=FEW {
+        for of in 0..=BURST {
             correlator.add(&similar("x"), &text(of), now);
         }
         let mut later = |of: u32| correlator.add(&similar("x"), &text(of), now + WINDOW);
         assert_eq!(
-            later(FEW + 1),
-            Written::Together,
+            later(BURST + 1),
+            Written::Pending,
             "those that were counted are yet to be told"
         );
         assert_eq!(
             correlator.sum(&similar("x")).map(|sum| sum.count),
-            Some(FEW + 2)
+            Some(BURST + 2)
         );
         assert_eq!(
             correlator.add(&similar("x"), &text(0), now + WINDOW),
-            Written::Alone
+            Written::New
         );
         assert_eq!(correlator.0.len(), 1);
     }

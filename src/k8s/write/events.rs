@@ -1,7 +1,5 @@
-//! Events: one for every transition and every step, for `kubectl describe`. Each text is told, and
-//! one that comes again is counted. Of many that are similar, the first few are told one by one,
-//! and the others by one Event with their number: on the object, or where many objects of one
-//! cluster do the same, on the cluster.
+//! Records an Event for every transition and step. A repeated Event increases a count. After a
+//! burst, similar Events are aggregated on the object, or on the cluster if many objects have them.
 
 use std::time::Duration;
 
@@ -23,22 +21,19 @@ use crate::errors::cause;
 
 /// The API server's limit on the note of an event, in bytes.
 const NOTE_LIMIT: usize = 1024;
-/// So many objects of one cluster tell the similar one by one.
-const FEW_OBJECTS: u32 = 10;
-/// So many different texts of one object are told one by one: more than a new cluster has objects.
-const FEW_TEXTS: u32 = 25;
-/// How often the Event that tells of many is renewed.
-const RENEWED: Duration = Duration::from_secs(5);
+/// The number of similar Events from the objects of one cluster before they are aggregated.
+const GROUP_BURST: u32 = 10;
+/// The corresponding limit for one object. It exceeds the number of objects of a new cluster.
+const OBJECT_BURST: u32 = 25;
+const FLUSH_DELAY: Duration = Duration::from_secs(5);
 
 impl Executor {
-    /// Tells of a change of phase. An Event that cannot be written is logged: it must never hold up
-    /// what it tells of.
-    ///
-    /// `among`: what many objects such as this one have in common.
+    /// Records a phase transition. A failed write is only logged, so that it blocks no reconcile.
+    /// Similar Events of many objects are aggregated on `group`.
     pub async fn transition_event<K, S>(
         &self,
         object: &K,
-        among: Option<&ObjectReference>,
+        group: Option<&ObjectReference>,
         from: Option<Phase>,
         decision: &Decision<S>,
     ) where
@@ -54,9 +49,9 @@ impl Executor {
         };
         let from = from.map_or("new", Phase::as_str);
         let note = format!("{from} -> {}: {}", decision.phase, decision.message);
-        self.tell(
+        self.emit(
             object,
-            among,
+            group,
             event(
                 type_,
                 decision.reason.as_str(),
@@ -67,11 +62,11 @@ impl Executor {
         .await;
     }
 
-    /// Tells of one step, done or failed.
+    /// Records the outcome of a step.
     pub async fn step_event<K>(
         &self,
         object: &K,
-        among: Option<&ObjectReference>,
+        group: Option<&ObjectReference>,
         step: &'static str,
         outcome: Result<String, String>,
     ) where
@@ -81,10 +76,10 @@ impl Executor {
             Ok(note) => event(EventType::Normal, step, step, note),
             Err(note) => event(EventType::Warning, "StepFailed", step, note),
         };
-        self.tell(object, among, event).await;
+        self.emit(object, group, event).await;
     }
 
-    /// Tells what a person has to know that no phase tells.
+    /// Records a warning that no phase transition reports.
     pub async fn warning_event<K>(
         &self,
         object: &K,
@@ -95,10 +90,10 @@ impl Executor {
         K: Resource<DynamicType = ()>,
     {
         let warning = event(EventType::Warning, reason.as_str(), action, note);
-        self.tell(object, None, warning).await;
+        self.emit(object, None, warning).await;
     }
 
-    async fn tell<K>(&self, object: &K, among: Option<&ObjectReference>, event: Event)
+    async fn emit<K>(&self, object: &K, group: Option<&ObjectReference>, event: Event)
     where
         K: Resource<DynamicType = ()>,
     {
@@ -106,17 +101,17 @@ impl Executor {
             return;
         }
         let about = object.object_ref(&());
-        // Trouble is told on the object itself.
-        let many = among.filter(|_| event.type_ == EventType::Normal);
-        let among = many.unwrap_or(&about);
+        // Warnings stay on the object itself.
+        let many = group.filter(|_| event.type_ == EventType::Normal);
+        let group = many.unwrap_or(&about);
         let similar = Similar {
-            among: uid(among),
+            group: uid(group),
             reason: event.reason.clone(),
             action: event.action.clone(),
-            few: if many.is_some() {
-                FEW_OBJECTS
+            burst: if many.is_some() {
+                GROUP_BURST
             } else {
-                FEW_TEXTS
+                OBJECT_BURST
             },
         };
         let text = Text {
@@ -125,14 +120,14 @@ impl Executor {
         };
         let written = self.correlator.lock().add(&similar, &text, Instant::now());
         let recorded = match written {
-            Written::Together => return,
-            Written::TogetherSoon => {
-                // Not here: the object has other things to wait for.
-                tokio::spawn(self.clone().tell_together(among.clone(), similar, event));
+            Written::Pending => return,
+            Written::Flush => {
+                // In the background, so that the reconcile does not wait.
+                tokio::spawn(self.clone().flush_events(group.clone(), similar, event));
                 return;
             }
-            Written::Alone => self.create_event(&about, event, None).await,
-            Written::Again(Recorded { event: name, count }) => {
+            Written::New => self.create_event(&about, event, None).await,
+            Written::Repeat(Recorded { event: name, count }) => {
                 self.renew_event(&about, &name, series(count)).await
             }
         };
@@ -140,14 +135,14 @@ impl Executor {
             Ok(event) => self.correlator.lock().recorded(&similar, text, event),
             Err(error) => {
                 self.correlator.lock().lost(&similar, &text);
-                unwritten(&error, &similar.reason);
+                log_failure(&error, &similar.reason);
             }
         }
     }
 
-    /// Tells, when some more may have come, how many there are.
-    async fn tell_together(self, among: ObjectReference, similar: Similar, last: Event) {
-        tokio::time::sleep(RENEWED).await;
+    /// Waits for more similar Events, and then writes the aggregate.
+    async fn flush_events(self, group: ObjectReference, similar: Similar, last: Event) {
+        tokio::time::sleep(FLUSH_DELAY).await;
         let sum = self.correlator.lock().sum(&similar);
         let Some(Sum { count, event }) = sum else {
             return;
@@ -156,23 +151,23 @@ impl Executor {
             return;
         }
         let written = if let Some(name) = event {
-            self.renew_event(&among, &name, series(count)).await
+            self.renew_event(&group, &name, series(count)).await
         } else {
-            // In the words of Kubernetes' own components.
+            // Kubernetes' own components use the same prefix.
             let note = last
                 .note
                 .as_ref()
-                .map(|note| shortened(format!("(combined from similar events): {note}")));
-            self.create_event(&among, Event { note, ..last }, Some(series(count)))
+                .map(|note| truncated(format!("(combined from similar events): {note}")));
+            self.create_event(&group, Event { note, ..last }, Some(series(count)))
                 .await
         };
         match written {
             Ok(name) => self.correlator.lock().written(&similar, name),
-            Err(error) => unwritten(&error, &similar.reason),
+            Err(error) => log_failure(&error, &similar.reason),
         }
     }
 
-    /// Gives the name of the new Event.
+    /// Returns the name of the new Event.
     async fn create_event(
         &self,
         about: &ObjectReference,
@@ -228,7 +223,7 @@ impl Executor {
         Ok(name)
     }
 
-    /// Counts an Event once more. Nothing else of it may change.
+    /// Updates the series of an Event. Its other fields are immutable.
     async fn renew_event(
         &self,
         about: &ObjectReference,
@@ -265,20 +260,20 @@ fn event(type_: EventType, reason: &str, action: &str, note: String) -> Event {
     Event {
         type_,
         reason: reason.to_owned(),
-        note: Some(shortened(note)),
+        note: Some(truncated(note)),
         action: action.to_owned(),
         secondary: None,
     }
 }
 
-fn unwritten(error: &kube::Error, reason: &str) {
+fn log_failure(error: &kube::Error, reason: &str) {
     warn!(
         error = cause(error),
         reason, "an event could not be written"
     );
 }
 
-fn shortened(mut note: String) -> String {
+fn truncated(mut note: String) -> String {
     if note.len() > NOTE_LIMIT {
         let mut end = NOTE_LIMIT - '…'.len_utf8();
         while !note.is_char_boundary(end) {
@@ -296,9 +291,9 @@ mod tests {
 
     #[test]
     fn a_long_note_is_cut_at_a_character_and_within_the_limit() {
-        let note = shortened("ä".repeat(NOTE_LIMIT));
+        let note = truncated("ä".repeat(NOTE_LIMIT));
         assert!(note.len() <= NOTE_LIMIT);
         assert!(note.ends_with('…'));
-        assert_eq!(shortened("short".to_owned()), "short");
+        assert_eq!(truncated("short".to_owned()), "short");
     }
 }

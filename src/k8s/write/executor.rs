@@ -1,5 +1,4 @@
-//! The only code that writes, to Kubernetes or to a broker. It runs the steps that were decided and
-//! decides nothing.
+//! The handle through which steps write, and the leadership checks that precede each write.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use crate::k8s::key::Namespaced;
 use crate::memory::Memory;
 use crate::process::leader::Rights;
 
-/// What may be written now, by what the process knows of its lease.
+/// Returns the write permissions that the Lease currently gives this process.
 pub type MayWrite = Arc<dyn Fn() -> Rights + Send + Sync>;
 
 /// Runs steps.
@@ -29,7 +28,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// An executor that writes through `client` what `may_write` allows.
+    /// Creates an executor that writes through `client` while `may_write` allows it.
     pub fn new(client: Client, may_write: MayWrite) -> Self {
         let reporter = Reporter {
             controller: MANAGER.to_owned(),
@@ -48,11 +47,11 @@ impl Executor {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// Asked before every single write. Kubernetes has no fencing. Two things close the race
-    /// between an old leader that is slow and the new one: no write begins after the old leader's
-    /// own deadline, and every write that could hurt carries a uid or a resourceVersion.
+    /// Checks leadership before an Event, or a write that would conflict for a second leader.
     ///
-    /// This is for writes that are refused to the second of two leaders, and for Events.
+    /// Kubernetes has no fencing. Two rules close the race between a slow old leader and the new
+    /// one: no write begins after the old leader's own deadline, and every write that could do harm
+    /// carries a uid or a resourceVersion.
     pub(crate) fn ensure_leader(&self) -> Result<(), StepError> {
         match (self.may_write)() {
             Rights::Nothing => Err(StepError::NotLeading),
@@ -60,10 +59,9 @@ impl Executor {
         }
     }
 
-    /// The same for all that somebody would have to undo if an earlier leader did it too: what is
-    /// asked of brokers, and what stops or deletes. If one may still be writing, this waits until
-    /// that is over. What was decided meanwhile is decided anew: it does not know what that leader
-    /// did last.
+    /// Checks leadership before a write that two leaders must not both do: a broker request, a stop
+    /// or a deletion. If the previous leader may still write, waits until it cannot and returns a
+    /// conflict, because the decision may have missed that leader's last writes.
     pub(crate) async fn ensure_sole_leader(&self) -> Result<(), StepError> {
         match (self.may_write)() {
             Rights::Nothing => Err(StepError::NotLeading),

@@ -14,7 +14,7 @@ use crate::k8s::remembered;
 use crate::names;
 
 impl Executor {
-    /// Puts an annotation on this very object.
+    /// Sets an annotation, with the object's uid as a precondition.
     pub(crate) async fn annotate<K: Namespaced>(
         &self,
         object: &mut K,
@@ -29,7 +29,7 @@ impl Executor {
         .await
     }
 
-    /// The steps that follow, and the next look, must know of the version that this makes.
+    /// Patches metadata and updates `object`: later steps and reconciles need the new version.
     pub(crate) async fn write_metadata<K: Namespaced>(
         &self,
         object: &mut K,
@@ -44,7 +44,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Merges a patch into an object; preconditions stand in its metadata.
+    /// Applies a merge patch. Preconditions go in its metadata.
     pub(crate) async fn merge<K: Namespaced>(
         &self,
         namespace: &str,
@@ -57,7 +57,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Deletes this very object and no other of its name.
+    /// Deletes an object, with its uid as a precondition.
     pub(crate) async fn delete<K: Namespaced>(
         &self,
         namespace: &str,
@@ -89,7 +89,7 @@ impl Executor {
     pub(crate) async fn set_finalizer<K: Namespaced>(
         &self,
         object: &K,
-        wanted: bool,
+        present: bool,
     ) -> Result<(), StepError> {
         self.ensure_leader()?;
         let mut finalizers: Vec<String> = object
@@ -98,16 +98,15 @@ impl Executor {
             .filter(|name| *name != names::FINALIZER)
             .cloned()
             .collect();
-        if wanted {
+        if present {
             finalizers.push(names::FINALIZER.to_owned());
         }
-        // A merge patch replaces the whole list: with the resourceVersion it cannot undo what
-        // somebody else just wrote.
+        // A merge patch replaces the whole list, so the resourceVersion protects concurrent writes.
         let mut metadata =
             json!({ "resourceVersion": object.resource_version(), "finalizers": finalizers });
         let remembered = remembered::of(object.annotations());
-        if wanted && !remembered.is_empty() {
-            // They went with the finalizer, and from now on they count as they stand there.
+        if present && !remembered.is_empty() {
+            // They were removed with the finalizer. Once it is back, their copy is ignored.
             metadata["annotations"] = json!(remembered);
         }
         let patch = json!({ "metadata": metadata });
@@ -118,11 +117,10 @@ impl Executor {
                 &Patch::Merge(patch),
             )
             .map_err(kube::Error::BuildRequest)?;
-        // The answer need not be readable as its type.
+        // The object in the response may be malformed.
         match self.client.request::<Shallow>(request).await {
-            // The last finalizer went by another hand, and the object with it: what was wanted is
-            // so.
-            Err(kube::Error::Api(status)) if status.code == 404 && !wanted => Ok(()),
+            // Somebody else removed the last finalizer, and the object is already gone.
+            Err(kube::Error::Api(status)) if status.code == 404 && !present => Ok(()),
             done => Ok(done.map(drop)?),
         }
     }
@@ -139,12 +137,12 @@ pub(super) fn only_uid(uid: &str, propagation_policy: Option<PropagationPolicy>)
     }
 }
 
-/// Somebody else has deleted the object, or the cache does not show yet that we did.
-pub(crate) fn conflict_if_gone<T>(answer: kube::Result<T>) -> Result<(), StepError> {
-    match answer {
+/// Maps 404 to a conflict: somebody else deleted the object, or the cache lags behind our deletion.
+pub(crate) fn conflict_if_gone<T>(result: kube::Result<T>) -> Result<(), StepError> {
+    match result {
         Err(kube::Error::Api(status)) if status.code == 404 => {
             Err(StepError::conflict(status.message))
         }
-        answer => Ok(answer.map(drop)?),
+        result => Ok(result.map(drop)?),
     }
 }

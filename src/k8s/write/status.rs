@@ -1,4 +1,4 @@
-//! Writing the status: only if it differs, with true transition times, and gone fields taken away.
+//! Writes a status if it has changed, keeps transition times, and removes obsolete fields.
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
@@ -13,18 +13,17 @@ use super::error::StepError;
 use super::executor::Executor;
 use crate::k8s::caches::shallow::Shallow;
 
-/// How many characters a text in a status has at most. The API server refuses an object of more than
-/// 1.5 MiB, and then no step is run: they follow the status that tells of them.
-const LONGEST: usize = 4096;
+/// The maximum length of a string in a status. The API server rejects objects over 1.5 MiB, and
+/// then no step would run, because the status is written first.
+const MAX_CHARS: usize = 4096;
 
-/// Kubernetes' form of a time, to the second as it keeps it.
+/// Converts a time to Kubernetes' type, truncated to seconds.
 pub fn kubernetes_time(now: DateTime<Utc>) -> Time {
     Time(k8s_openapi::jiff::Timestamp::from_second(now.timestamp().max(0)).unwrap_or_default())
 }
 
-/// The conditions to record: those decided, and the one that tells tools what to wait for. Each has
-/// the transition time that it had while its status stays the same. A condition that is decided no
-/// more is dropped.
+/// Returns the decision's conditions, plus the one that tools wait on, and drops all others. A
+/// condition keeps its transition time while its status is unchanged.
 pub fn conditions<S>(
     decision: &Decision<S>,
     before: &[Condition],
@@ -54,13 +53,12 @@ pub fn conditions<S>(
 }
 
 impl Executor {
-    /// Writes the status if it differs from the one that was read. Returns the object's metadata
-    /// after that, if it was written: a step that follows must not be refused for this very write.
+    /// Writes the status if it has changed, and then returns the new metadata, so that the next
+    /// step does not conflict with this write.
     ///
-    /// The patch names the object's uid: a status must not land on an object of the same name made
-    /// since. It names the version that was looked at as well: an API server that has not caught up
-    /// shows a new process the past, and a phase decided from it must not replace a later one
-    /// ([`StepError::Moved`]).
+    /// The patch carries the uid, so that it cannot apply to a recreated object. It also carries
+    /// the observed version: a lagging API server can give a new process stale data, and a phase
+    /// decided from that must not replace a later one ([`StepError::Moved`]).
     pub async fn write_status<K>(
         &self,
         meta: &ObjectMeta,
@@ -72,7 +70,7 @@ impl Executor {
     {
         let value = |status: Result<Value, serde_json::Error>| {
             let status = status.map_err(|error| StepError::Internal(error.to_string()));
-            status.map(shortened)
+            status.map(truncated)
         };
         let changes = merge_patch(
             &value(serde_json::to_value(before))?,
@@ -92,33 +90,32 @@ impl Executor {
                 &Patch::Merge(patch),
             )
             .map_err(kube::Error::BuildRequest)?;
-        // The answer need not be readable as its type: a malformed object is told so here too.
+        // The response is untyped, because malformed objects get a status too.
         let written: Shallow = self.client.request(request).await?;
         Ok(Some(written.metadata()))
     }
 }
 
-/// The status with each text cut to what a person reads. What is remembered is for the operator, and
-/// of no use in part.
-fn shortened(status: Value) -> Value {
+/// Truncates each string, except in `remembered`, which the operator reads back.
+fn truncated(status: Value) -> Value {
     match status {
-        Value::String(text) => match text.char_indices().nth(LONGEST) {
+        Value::String(text) => match text.char_indices().nth(MAX_CHARS) {
             Some((end, _)) => format!("{} …", &text[..end]).into(),
             None => text.into(),
         },
-        Value::Array(items) => items.into_iter().map(shortened).collect(),
+        Value::Array(items) => items.into_iter().map(truncated).collect(),
         Value::Object(fields) => fields
             .into_iter()
             .map(|(name, field)| match name.as_str() {
                 "remembered" => (name, field),
-                _ => (name, shortened(field)),
+                _ => (name, truncated(field)),
             })
             .collect(),
         other => other,
     }
 }
 
-/// The JSON merge patch (RFC 7386) that makes `after` of `before`.
+/// Returns the JSON merge patch (RFC 7386) from `before` to `after`.
 fn merge_patch(before: &Value, after: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (before, after) else {
         return after.clone();
@@ -147,19 +144,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_as_long_as_a_person_reads() {
-        let long = "ä".repeat(LONGEST + 1);
-        let status = shortened(
+    fn long_status_messages_are_truncated() {
+        let long = "ä".repeat(MAX_CHARS + 1);
+        let status = truncated(
             json!({ "conditions": [{ "message": long }], "message": "short", "remembered": { "a": long } }),
         );
         let cut = status["conditions"][0]["message"].as_str().unwrap();
-        assert_eq!(cut.chars().count(), LONGEST + 2);
+        assert_eq!(cut.chars().count(), MAX_CHARS + 2);
         assert_eq!(status["message"], "short");
         assert_eq!(status["remembered"]["a"], long, "it is read back");
     }
 
     #[test]
-    fn the_patch_holds_changes_only_and_takes_away_what_is_gone() {
+    fn merge_patch_has_only_changes_and_removals() {
         let before = json!({"a": 1, "b": {"x": 1, "y": 2}, "c": [1], "d": "gone"});
         let after = json!({"a": 1, "b": {"x": 1, "y": 3}, "c": [1, 2], "e": null});
         assert_eq!(

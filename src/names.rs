@@ -176,7 +176,7 @@ pub fn pod(cluster: &str, ordinal: u32) -> String {
 
 /// A bound for numbers of brokers that are read back from names, annotations and statuses: the
 /// operator loops over them. It is above the 99 of a spec, because people can scale a StatefulSet.
-pub(crate) const MOST_ORDINALS: u32 = 1000;
+pub(crate) const MAX_ORDINALS: u32 = 1000;
 
 /// The ordinal of a broker, by its pod's name.
 pub fn ordinal(cluster: &str, pod: &str) -> Option<u32> {
@@ -185,7 +185,7 @@ pub fn ordinal(cluster: &str, pod: &str) -> Option<u32> {
         .strip_prefix('-')?
         .parse()
         .ok()
-        .filter(|ordinal| *ordinal < MOST_ORDINALS)
+        .filter(|ordinal| *ordinal < MAX_ORDINALS)
 }
 
 /// Volume claim of a broker.

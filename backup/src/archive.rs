@@ -7,11 +7,10 @@
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::{self, Write as _};
-use std::fs;
 use std::path::{self, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
+use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -20,11 +19,11 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
-use sha2::{Digest, Sha256};
 use url::Url;
 
 use crate::Record;
 use crate::avro::Blocks;
+pub use crate::point::sha256;
 use crate::point::{File, Partition, Point};
 
 pub(crate) const DATA: &str = "data";
@@ -500,16 +499,6 @@ fn is_unfinished(path: &str) -> bool {
 /// Where restore points lie, by name.
 pub(crate) fn point_path(name: &str) -> String {
     format!("{POINTS}/{name}.json")
-}
-
-/// In hexadecimal.
-pub fn sha256(content: &[u8]) -> String {
-    Sha256::digest(content)
-        .iter()
-        .fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
 }
 
 /// What a store said, without the text of its answer, which may repeat parts of the credentials.

@@ -1,14 +1,13 @@
 //! Restore points: what an archive held at a time, and in which files.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write};
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use serde::{Deserialize, Serialize};
-
-use crate::archive::sha256;
+use sha2::{Digest, Sha256};
 
 /// How the file of a point begins. Another form is refused, as it may mean something else. After it
 /// come the hash of the point and the point, so that one changed byte is found.
@@ -183,4 +182,14 @@ impl<'de> Deserialize<'de> for File {
             .parse()
             .map_err(serde::de::Error::custom)
     }
+}
+
+/// In hexadecimal.
+pub fn sha256(content: &[u8]) -> String {
+    Sha256::digest(content)
+        .iter()
+        .fold(String::new(), |mut text, byte| {
+            let _ = write!(text, "{byte:02x}");
+            text
+        })
 }

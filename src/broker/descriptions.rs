@@ -14,7 +14,7 @@ use super::topic_config::{self, MIN_INSYNC_REPLICAS};
 /// The protocol allows 10 000 entries in a list and 10 MiB in a response.
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// The limit per cluster. With non-empty node ids, more do not fit into a metadata response.
-const MOST_PARTITIONS: usize = 100_000;
+const MAX_PARTITIONS: usize = 100_000;
 
 /// A topic as a broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,9 +166,9 @@ impl Request for DescribePartitions<'_> {
         let (names, mut partitions) = {
             let topics = metadata(connection, Vec::new()).await?;
             let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-            if count > MOST_PARTITIONS {
+            if count > MAX_PARTITIONS {
                 return Err(Error::Protocol(format!(
-                    "{count} partitions, where {MOST_PARTITIONS} are the most"
+                    "{count} partitions, where {MAX_PARTITIONS} are the most"
                 )));
             }
             let partitions: Vec<_> = topics

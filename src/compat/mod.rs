@@ -5,9 +5,9 @@ mod methods;
 mod renamed;
 
 pub mod execute {
-    pub use crate::k8s::write::apply::MANAGER;
+
     pub use crate::k8s::write::error::StepError;
-    pub use crate::k8s::write::executor::{Executor, MayWrite};
+    pub use crate::k8s::write::executor::{Executor, MANAGER, MayWrite};
 
     pub mod report {
         pub use crate::backup::status::build as backup;

@@ -152,9 +152,9 @@ async fn explain_missing_pod(
         },
         Err(error) => {
             let (namespace, set) = (cluster.namespace, names::stateful_set(cluster.name));
-            let look = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
+            let hint = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
             fsm::MissingPod::Delayed {
-                why: format!("{look}; the operator cannot read Events: {error}"),
+                why: format!("{hint}; the operator cannot read Events: {error}"),
             }
         }
     }

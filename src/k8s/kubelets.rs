@@ -220,14 +220,14 @@ impl Kubelets {
                 self.0.known.lock().update(summary, Instant::now());
                 Ok(())
             }
-            Err(Failure { told, full }) => {
-                let told = Err(format!(
-                    "the kubelet of node {node} cannot be asked: {told}"
+            Err(Failure { message, full }) => {
+                let message = Err(format!(
+                    "the kubelet of node {node} cannot be asked: {message}"
                 ));
-                if outcome.borrow().as_ref() != Some(&told) {
+                if outcome.borrow().as_ref() != Some(&message) {
                     warn!(%node, error = full, "a kubelet cannot be asked how full volumes are");
                 }
-                told
+                message
             }
         };
         outcome.send_replace(Some(result));
@@ -270,15 +270,15 @@ impl Known {
 /// A failed request to a kubelet.
 struct Failure {
     /// For the status. It is stable, so that the status is not rewritten at every attempt.
-    told: String,
+    message: String,
     /// For the log. It may contain the time.
     full: String,
 }
 
 impl Failure {
-    fn new(told: impl Into<String>, error: impl Display) -> Self {
+    fn new(message: impl Into<String>, error: impl Display) -> Self {
         Self {
-            told: told.into(),
+            message: message.into(),
             full: error.to_string(),
         }
     }
@@ -288,7 +288,7 @@ impl Failure {
     }
 
     fn of_tls(error: &std::io::Error) -> Self {
-        let told = match error
+        let message = match error
             .get_ref()
             .and_then(|inner| inner.downcast_ref::<rustls::Error>())
         {
@@ -310,7 +310,7 @@ impl Failure {
             },
             _ => "no TLS connection to it",
         };
-        Self::new(told, error)
+        Self::new(message, error)
     }
 }
 
@@ -421,17 +421,17 @@ impl Inner {
             .accounts
             .create_token_request(&self.account, &PostParams::default(), &request)
             .await;
-        let told = || {
+        let message = || {
             format!(
                 "the API server gives no token for ServiceAccount {}",
                 self.account
             )
         };
-        let issued = issued.map_err(|error| Failure::new(told(), cause(&error)))?;
+        let issued = issued.map_err(|error| Failure::new(message(), cause(&error)))?;
         let token = issued
             .status
             .map(|status| status.token)
-            .ok_or_else(|| Failure::new(told(), "no status"))?;
+            .ok_or_else(|| Failure::new(message(), "no status"))?;
         *cached = Some((token.clone(), Instant::now()));
         Ok(token)
     }

@@ -205,7 +205,7 @@ pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
         replicas: spec
             .and_then(|spec| spec.replicas?.try_into().ok())
             .unwrap_or(0)
-            .min(names::MOST_ORDINALS),
+            .min(names::MAX_ORDINALS),
         update_revision: revision.filter(|revision| caught_up && !revision.is_empty()),
         claim_bytes: template.and_then(requested).unwrap_or(0),
         proven: false,

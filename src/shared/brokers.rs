@@ -62,7 +62,7 @@ pub(crate) async fn admin_broker(
             pod::container_id(&pod)?.to_owned(),
         ))
     };
-    let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MOST_ORDINALS))
+    let running: Vec<(BrokerAddress, String)> = (0..brokers.min(names::MAX_ORDINALS))
         .filter_map(running)
         .collect();
     let member = |url: &str| {

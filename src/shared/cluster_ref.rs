@@ -48,7 +48,7 @@ pub(crate) fn resolve_cluster(
             fsm::Cluster::Ready {
                 uid: cluster.uid().unwrap_or_default(),
                 replicates: supports.partition_metadata,
-                brokers: status.ready_replicas.unwrap_or(0).min(names::MOST_ORDINALS),
+                brokers: status.ready_replicas.unwrap_or(0).min(names::MAX_ORDINALS),
             }
         }
         status => not_ready(

@@ -16,6 +16,7 @@ mod api_schema;
 mod backup_render;
 mod connect_config;
 mod connect_render;
+mod imports;
 mod process_chart;
 mod process_cli;
 mod process_client;

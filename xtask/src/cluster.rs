@@ -1,14 +1,16 @@
 //! Local clusters. The scripts in `tests/cluster` do the work; here is which cluster is where.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use crate::shell::{Run, both, program, step};
-use crate::{checkout, images, paths, tools};
+use crate::{certificates, checkout, images, paths, tools};
 
 /// The local clusters. They can be up at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -100,7 +102,7 @@ impl Cluster {
                     self.script("cert-manager.sh")?.quiet()?;
                 }
                 self.start_volumes()?;
-                std::fs::write(self.stamp(), "")?;
+                fs::write(self.stamp(), "")?;
                 Ok(())
             },
         )
@@ -124,18 +126,60 @@ impl Cluster {
         }
         images::broker()
             .iter()
-            .try_for_each(|image| images::load(self, image, &[(&broker, "/app")]))?;
-        images::load_operator(self, &checkout::built("rivven-operator")?)
+            .try_for_each(|image| self.load(image, &[(&broker, "/app")]))?;
+        self.load_operator(&checkout::built("rivven-operator")?)
     }
 
     /// The same with the image of the test broker.
     pub(crate) fn up_with_test_broker(self) -> Result<()> {
         self.up()?;
-        images::load(
-            self,
+        self.load(
             &images::test_broker(),
             &[(&checkout::built("rivvend")?, "/app")],
         )
+    }
+
+    /// Loads the operator's image with this program. That of the tests also has `rivven-backup`, as the
+    /// released one; the first record of the demo does not wait until that is built.
+    pub(crate) fn load_operator(self, operator: &Path) -> Result<()> {
+        let operator = (operator, "/rivven-operator");
+        if self == Self::Demo {
+            return self.load(&images::operator(), &[operator]);
+        }
+        let trusted = self.state().join("run/ca-certificates.crt");
+        fs::write(&trusted, certificates::bundle())?;
+        let backup = checkout::built("rivven-backup")?;
+        let backup = (backup.as_path(), "/rivven-backup");
+        let trusted = (trusted.as_path(), certificates::FILE);
+        self.load(&images::operator(), &[operator, backup, trusted])
+    }
+
+    /// Loads an image that holds these files, each with its place there, unless the cluster has it with
+    /// this content. The first one is run.
+    pub(crate) fn load(self, image: &str, files: &[(&Path, &str)]) -> Result<()> {
+        let mut digest = String::new();
+        for (file, place) in files {
+            write!(digest, "{place} {} ", tools::file_digest(file)?)?;
+        }
+        let stamp = self
+            .state()
+            .join("run")
+            .join(format!("image-{image}").replace(['/', ':'], "-"));
+        if fs::read_to_string(&stamp).is_ok_and(|loaded| loaded == digest) {
+            return Ok(());
+        }
+        step(&format!("loading image {image}"), || {
+            let entrypoint = files.first().map_or("", |(_, place)| place);
+            let places = files
+                .iter()
+                .map(|(file, place)| format!("{}={place}", file.display()));
+            self.script("image.sh")?
+                .args([image, entrypoint, images::USER])
+                .args(places)
+                .quiet()
+        })?;
+        fs::write(stamp, digest)?;
+        Ok(())
     }
 
     /// Ends the only container of a pod as nothing else does: SIGKILL.
@@ -152,10 +196,10 @@ impl Cluster {
 
     /// The volume provisioner goes on beside the cluster until `down`.
     fn start_volumes(self) -> Result<()> {
-        let log = std::fs::File::create(self.state().join("log/volumes.log"))?;
+        let log = fs::File::create(self.state().join("log/volumes.log"))?;
         // A copy, as the next build replaces the file that runs.
         let copy = self.state().join("run/volumes");
-        std::fs::copy(checkout::built("volumes")?, &copy)?;
+        fs::copy(checkout::built("volumes")?, &copy)?;
         let mut daemon = program("setsid").arg(&copy).arg(self.state()).command();
         let child = daemon
             .stdin(Stdio::null())
@@ -163,7 +207,7 @@ impl Cluster {
             .stderr(log)
             .spawn()
             .context("the volume provisioner")?;
-        std::fs::write(self.state().join("run/volumes.pid"), child.id().to_string())?;
+        fs::write(self.state().join("run/volumes.pid"), child.id().to_string())?;
         Ok(())
     }
 

@@ -92,13 +92,11 @@ fn three_brokers(built: JoinHandle<Result<()>>) -> Result<()> {
     built
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    images::load(
-        CLUSTER,
+    CLUSTER.load(
         &images::test_broker(),
         &[(&checkout::built("rivvend")?, "/app")],
     )?;
-    images::load(
-        CLUSTER,
+    CLUSTER.load(
         &images::load_generator(),
         &[(&checkout::built("load")?, "/load")],
     )?;

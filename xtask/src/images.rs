@@ -1,14 +1,6 @@
-//! From-scratch images of static binaries, loaded into a cluster's containerd.
+//! The names of the images that local clusters run.
 
-use std::fmt::Write;
-use std::fs;
-use std::path::Path;
-
-use anyhow::Result;
-
-use crate::cluster::Cluster;
-use crate::shell::step;
-use crate::{certificates, checkout, tools};
+use crate::tools;
 
 /// The user of every image, as the released images have it.
 pub(crate) const USER: &str = "65532:65532";
@@ -42,48 +34,4 @@ pub(crate) fn load_generator() -> String {
 /// The operator's image, of this checkout.
 pub(crate) fn operator() -> String {
     "ghcr.io/hupe1980/rivven-operator:dev".to_owned()
-}
-
-/// Loads the operator's image with this program. That of the tests also has `rivven-backup`, as the
-/// released one; the first record of the demo does not wait until that is built.
-pub(crate) fn load_operator(cluster: Cluster, operator: &Path) -> Result<()> {
-    let operator = (operator, "/rivven-operator");
-    if cluster == Cluster::Demo {
-        return load(cluster, &self::operator(), &[operator]);
-    }
-    let trusted = cluster.state().join("run/ca-certificates.crt");
-    fs::write(&trusted, certificates::bundle())?;
-    let backup = checkout::built("rivven-backup")?;
-    let backup = (backup.as_path(), "/rivven-backup");
-    let trusted = (trusted.as_path(), certificates::FILE);
-    load(cluster, &self::operator(), &[operator, backup, trusted])
-}
-
-/// Loads an image that holds these files, each with its place there, unless the cluster has it with
-/// this content. The first one is run.
-pub(crate) fn load(cluster: Cluster, image: &str, files: &[(&Path, &str)]) -> Result<()> {
-    let mut digest = String::new();
-    for (file, place) in files {
-        write!(digest, "{place} {} ", tools::file_digest(file)?)?;
-    }
-    let stamp = cluster
-        .state()
-        .join("run")
-        .join(format!("image-{image}").replace(['/', ':'], "-"));
-    if fs::read_to_string(&stamp).is_ok_and(|loaded| loaded == digest) {
-        return Ok(());
-    }
-    step(&format!("loading image {image}"), || {
-        let entrypoint = files.first().map_or("", |(_, place)| place);
-        let places = files
-            .iter()
-            .map(|(file, place)| format!("{}={place}", file.display()));
-        cluster
-            .script("image.sh")?
-            .args([image, entrypoint, USER])
-            .args(places)
-            .quiet()
-    })?;
-    fs::write(stamp, digest)?;
-    Ok(())
 }

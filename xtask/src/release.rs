@@ -2,65 +2,20 @@
 //! same bytes.
 
 mod archive;
+mod assets;
 mod contents;
 mod image;
 mod krew;
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
+use self::assets::{Assets, BACKUP, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION};
 use crate::shell::{program, step};
 use crate::{generate, paths, tools};
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-const REPOSITORY: &str = env!("CARGO_PKG_REPOSITORY");
-const OPERATOR: &str = "rivven-operator";
-const PLUGIN: &str = "kubectl-rivven";
-/// In the operator's image.
-const BACKUP: &str = "rivven-backup";
-
-/// Content by file name.
-type Assets = BTreeMap<String, Vec<u8>>;
-
-/// A kind of machine that programs are released for, in Kubernetes' words and in those of Rust.
-struct Platform {
-    os: &'static str,
-    arch: &'static str,
-    target: &'static str,
-}
-
-const PLATFORMS: [Platform; 4] = [
-    Platform {
-        os: "linux",
-        arch: "amd64",
-        target: "x86_64-unknown-linux-gnu",
-    },
-    Platform {
-        os: "linux",
-        arch: "arm64",
-        target: "aarch64-unknown-linux-gnu",
-    },
-    Platform {
-        os: "darwin",
-        arch: "amd64",
-        target: "x86_64-apple-darwin",
-    },
-    Platform {
-        os: "darwin",
-        arch: "arm64",
-        target: "aarch64-apple-darwin",
-    },
-];
-
-impl Platform {
-    fn plugin(&self) -> String {
-        format!("{PLUGIN}-{VERSION}-{}-{}.tar.gz", self.os, self.arch)
-    }
-}
 
 /// Writes it to `out`, with the programs in the folder `programs`, or else with those that are
 /// built for this machine.

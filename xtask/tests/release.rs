@@ -243,7 +243,7 @@ fn the_dockerfile_names_the_pinned_compiler() {
 }
 
 #[test]
-fn what_is_published_can_be_packaged() {
+fn published_crates_can_be_packaged() {
     let mut package = Command::new("cargo");
     package
         .args([

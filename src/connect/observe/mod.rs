@@ -294,10 +294,10 @@ async fn render_connect(
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
     let (key, spec) = (ObjectKey::of(connect), &connect.spec);
-    let (home, cluster) = spec.cluster_ref.target(key.namespace);
+    let (cluster_ns, cluster) = spec.cluster_ref.target(key.namespace);
     let service = names::client_service(cluster);
     let broker = format!(
-        "{service}.{home}.svc.{}:{}",
+        "{service}.{cluster_ns}.svc.{}:{}",
         observer.settings.domain,
         names::CLIENT_PORT
     );

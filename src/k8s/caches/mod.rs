@@ -126,22 +126,22 @@ impl TopicNames {
     /// Returns the namespace and name of the other objects that name the same topic.
     pub fn duplicates(&self, topic: &RivvenTopic) -> Vec<(String, String)> {
         let own = (topic.namespace().unwrap_or_default(), topic.name_any());
-        let (home, cluster) = topic.spec.cluster_ref.target(&own.0);
-        let mut others = self.of_topic(home, cluster, &topic.topic_name());
+        let (cluster_ns, cluster) = topic.spec.cluster_ref.target(&own.0);
+        let mut others = self.of_topic(cluster_ns, cluster, &topic.topic_name());
         others.retain(|other| *other != own);
         others
     }
 
     /// Returns the namespace and name of the objects that name a topic of a cluster.
-    pub fn of_topic(&self, home: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
-        self.under(&format!("{home}/{cluster}/{topic}/"))
+    pub fn of_topic(&self, cluster_ns: &str, cluster: &str, topic: &str) -> Vec<(String, String)> {
+        self.under(&format!("{cluster_ns}/{cluster}/{topic}/"))
     }
 
     /// Returns the namespace and name of the objects that refer to a cluster, or to any if `None`.
     pub fn of(&self, cluster: Option<(&str, &str)>) -> Vec<(String, String)> {
-        self.under(
-            &cluster.map_or_else(String::new, |(home, cluster)| format!("{home}/{cluster}/")),
-        )
+        self.under(&cluster.map_or_else(String::new, |(cluster_ns, cluster)| {
+            format!("{cluster_ns}/{cluster}/")
+        }))
     }
 
     fn under(&self, prefix: &str) -> Vec<(String, String)> {
@@ -159,9 +159,9 @@ impl TopicNames {
 
 fn path(topic: &RivvenTopic) -> String {
     let own = topic.namespace().unwrap_or_default();
-    let (home, cluster) = topic.spec.cluster_ref.target(&own);
+    let (cluster_ns, cluster) = topic.spec.cluster_ref.target(&own);
     format!(
-        "{home}/{cluster}/{}/{own}/{}",
+        "{cluster_ns}/{cluster}/{}/{own}/{}",
         topic.topic_name(),
         topic.name_any()
     )

@@ -65,14 +65,14 @@ impl fmt::Display for Unreadable {
         if !self.entirely {
             write!(f, "{} of ", self.kinds.join(", "))?;
         }
-        let so = if self.listed {
+        let consequence = if self.listed {
             "changes there are not seen"
         } else {
             "nothing there is reconciled"
         };
         write!(
             f,
-            "{} cannot be read, and {so}: {}",
+            "{} cannot be read, and {consequence}: {}",
             describe_scope(&self.scope),
             self.why
         )?;

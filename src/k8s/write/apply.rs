@@ -6,13 +6,10 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
 use super::error::{StepError, StepResult};
-use super::executor::Executor;
+use super::executor::{Executor, MANAGER};
 use super::patch::{conflict_if_gone, only_uid};
 use crate::k8s::merge::{merged, with_hashes};
 use crate::k8s::{compare, written};
-
-/// Field manager of every write.
-pub const MANAGER: &str = "rivven-operator";
 
 /// Returns the API for a manifest's kind and namespace.
 fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepError> {

@@ -7,12 +7,14 @@ use kube::{Api, Client};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-use super::apply::MANAGER;
 use super::error::StepError;
 use super::event_correlator::EventCorrelator;
 use crate::k8s::key::Namespaced;
 use crate::memory::Memory;
 use crate::process::leader::Rights;
+
+/// Field manager of every write.
+pub const MANAGER: &str = "rivven-operator";
 
 /// Returns the write permissions that the Lease currently gives this process.
 pub type MayWrite = Arc<dyn Fn() -> Rights + Send + Sync>;

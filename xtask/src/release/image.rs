@@ -4,7 +4,8 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{BACKUP, OPERATOR, REPOSITORY, VERSION, archive};
+use super::archive;
+use super::assets::{BACKUP, OPERATOR, REPOSITORY, VERSION};
 use crate::{certificates, images};
 
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";

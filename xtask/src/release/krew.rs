@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use super::{Assets, PLATFORMS, PLUGIN, Platform, REPOSITORY, VERSION, archive};
+use super::archive;
+use super::assets::{Assets, PLATFORMS, PLUGIN, Platform, REPOSITORY, VERSION};
 
 /// For the archives that are among these.
 pub(super) fn manifest(assets: &Assets) -> String {

@@ -1,16 +1,18 @@
 //! The end-to-end tests, on a Kubernetes of this machine that stays up for the next run.
 
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use anyhow::{Result, bail};
 
-use super::parts::{E2E, package};
 use super::tally::{Show, Tally, count, told};
-use crate::checkout::Test;
+use crate::checkout::{self, Test};
 use crate::cluster::Cluster;
 use crate::shell::{Run, program};
-use crate::{checkout, images, paths, tools};
+use crate::{images, paths, tools};
 
+/// The package that needs a Kubernetes.
+pub(super) const E2E: &str = "tests/e2e";
 pub(super) const CLUSTER: Cluster = Cluster::Test;
 /// The tests that measure, count requests or change the nodes: no other one runs meanwhile.
 const ALONE: &str = "alone::";
@@ -100,7 +102,7 @@ pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Resu
             (images::connect(), tools::connect()?),
             (images::test_worker(), tools::test_worker()?),
         ] {
-            images::load(CLUSTER, &image, &[(&worker, "/app")])?;
+            CLUSTER.load(&image, &[(&worker, "/app")])?;
         }
     }
     // Before many ask for them at a time: who makes one that another has just made fails.
@@ -195,7 +197,7 @@ fn run_side_by_side(test: &Test, names: &[String], show: Show) -> Result<Tally> 
 pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
     let operator = checkout::released()?;
     CLUSTER.up_with_test_broker()?;
-    images::load_operator(CLUSTER, &operator)?;
+    CLUSTER.load_operator(&operator)?;
     let many = program(checkout::built("many")?)
         .arg(topics.to_string())
         .args(only);
@@ -229,4 +231,8 @@ fn told_of_cluster(run: Run) -> Result<Run> {
         .env("RIVVEN_E2E_OPERATOR", operator)
         .env("RIVVEN_E2E_MANY", checkout::path("many"))
         .env("RIVVEN_E2E_PLUGIN", checkout::path("kubectl-rivven")))
+}
+
+pub(super) fn package(folder: &str) -> PathBuf {
+    paths::root().join(folder)
 }

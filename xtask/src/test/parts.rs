@@ -1,19 +1,17 @@
 //! What is tested, part by part.
 
 use std::fs;
-use std::path::PathBuf;
+
 use std::sync::{Mutex, OnceLock};
 
 use anyhow::{Context, Result, bail};
 
-use super::end_to_end::{self, CLUSTER};
+use super::end_to_end::{self, CLUSTER, E2E, package};
 use super::tally::{ONE, Show, Tally, count, told};
-use crate::checkout::{Built, Test};
-use crate::shell::{Run, program};
-use crate::{checkout, generate, paths, shell, tools};
+use crate::checkout::{self, Built, Test};
+use crate::shell::{self, Run, program};
+use crate::{generate, paths, tools};
 
-/// The package that needs a Kubernetes.
-pub(super) const E2E: &str = "tests/e2e";
 /// What a broker must answer. These tests wait most of the time, so many run at a time.
 const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
@@ -117,10 +115,6 @@ fn lints() -> Result<Tally> {
         0 => Ok(ONE),
         warnings => bail!("{warnings} warnings, which stand above"),
     }
-}
-
-pub(super) fn package(folder: &str) -> PathBuf {
-    paths::root().join(folder)
 }
 
 /// The programs that are most of the work: the state machine in all its states, and the operator on a

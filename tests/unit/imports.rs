@@ -1,0 +1,163 @@
+//! Imports point one way: no files of a crate import each other, not even through others, and the
+//! folders of `src/` are layers. `fsm/tests/all/floors.rs` has the stricter order of `fsm/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// The modules of `src/` from the bottom up. Modules of one layer do not import each other.
+const LAYERS: &[&[&str]] = &[
+    &["errors", "names"],
+    &["broker"],
+    &["api", "memory"],
+    &["process"],
+    &["k8s"],
+    &["observer"],
+    &["reconcile"],
+    &["shared"],
+    &[
+        "backup",
+        "cluster",
+        "connect",
+        "restore",
+        "retention",
+        "topic",
+    ],
+    &["controllers"],
+    &["compat"],
+];
+
+/// The path of a module. That of the crate's root is empty.
+type Module = Vec<String>;
+type Imports = BTreeMap<Module, BTreeSet<Module>>;
+
+fn read_modules(folder: &Path, parent: &[String], sources: &mut BTreeMap<Module, String>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let (path, mut module) = (entry.unwrap().path(), parent.to_vec());
+        match path.file_stem().unwrap().to_str().unwrap() {
+            "main" if folder.join("lib.rs").exists() => continue,
+            "mod" | "lib" | "main" => {}
+            name => module.push(name.to_owned()),
+        }
+        if path.is_dir() {
+            read_modules(&path, &module, sources);
+        } else {
+            sources.insert(module, fs::read_to_string(path).unwrap());
+        }
+    }
+}
+
+/// Returns the paths outside of comments and tests. `a::{b, c}` yields `a::b` and `a::c`.
+fn paths(source: &str) -> Vec<String> {
+    let code = source.split("mod tests {").next().unwrap();
+    let lines = code.lines().map(|line| line.split("//").next().unwrap());
+    let (mut paths, mut prefixes, mut word) = (Vec::new(), vec![String::new()], String::new());
+    for c in lines.flat_map(|line| line.chars().chain([' '])) {
+        if c.is_alphanumeric() || c == '_' || c == ':' {
+            word.push(c);
+            continue;
+        }
+        let path = format!("{}{word}", prefixes.last().unwrap());
+        if c == '{' && word.ends_with("::") {
+            prefixes.push(path);
+        } else if !word.is_empty() && path.contains("::") {
+            paths.push(path);
+        }
+        if c == '}' && prefixes.len() > 1 {
+            prefixes.pop();
+        }
+        word.clear();
+    }
+    paths
+}
+
+fn imports(sources: &BTreeMap<Module, String>) -> Imports {
+    let resolve = |module: &Module, path: &str| {
+        let mut at = module.clone();
+        for part in path.split("::") {
+            match part {
+                "crate" => at.clear(),
+                "super" => drop(at.pop()),
+                "self" => {}
+                name => at.push(name.to_owned()),
+            }
+        }
+        while !sources.contains_key(&at) && at.pop().is_some() {}
+        at
+    };
+    let of = |(module, source): (&Module, &String)| {
+        let targets = paths(source).into_iter().map(|path| resolve(module, &path));
+        (module.clone(), targets.filter(|to| to != module).collect())
+    };
+    sources.iter().map(of).collect()
+}
+
+fn imports_in(folder: &str) -> Imports {
+    let mut sources = BTreeMap::new();
+    read_modules(Path::new(folder), &[], &mut sources);
+    let imports = imports(&sources);
+    assert!(imports.values().any(|targets| !targets.is_empty()));
+    imports
+}
+
+/// Returns the modules that import themselves through others.
+fn in_cycles(imports: &Imports) -> Vec<String> {
+    let is_in_cycle = |start: &&Module| {
+        let (mut reached, mut next) = (BTreeSet::new(), vec![*start]);
+        while let Some(module) = next.pop() {
+            next.extend(imports[module].iter().filter(|to| reached.insert(*to)));
+        }
+        reached.contains(start)
+    };
+    let modules = imports.keys().filter(is_in_cycle);
+    modules.map(|module| module.join("::")).collect()
+}
+
+#[test]
+fn no_files_import_each_other() {
+    for folder in ["src", "backup/src", "xtask/src"] {
+        let cycles = in_cycles(&imports_in(folder));
+        assert!(
+            cycles.is_empty(),
+            "{folder}: {cycles:?} import each other: move what they share to a module of its own"
+        );
+    }
+}
+
+#[test]
+fn folders_import_only_from_lower_layers() {
+    let layer = |module: &Module| match module.first() {
+        // The root re-exports `compat`.
+        None => LAYERS.len(),
+        Some(name) => LAYERS
+            .iter()
+            .position(|layer| layer.contains(&name.as_str()))
+            .unwrap_or_else(|| panic!("add {name} to LAYERS")),
+    };
+    for (module, targets) in imports_in("src") {
+        for target in targets.iter().filter(|to| to.first() != module.first()) {
+            assert!(
+                layer(target) < layer(&module),
+                "{module:?} imports {target:?}, which is not in a lower layer"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_cycle_through_groups_and_re_exports_is_found() {
+    let cycles = |c: &str| {
+        let sources = [
+            ("", ""),
+            ("a", "mod b;\npub use b::B;"),
+            ("a b", "use crate::{\n d::{self, D},\n c,\n};"),
+            ("c", c),
+            ("d", ""),
+        ];
+        let module = |name: &str| name.split_whitespace().map(str::to_owned).collect();
+        let sources = sources.map(|(name, source)| (module(name), source.to_owned()));
+        in_cycles(&imports(&sources.into()))
+    };
+    assert_eq!(cycles("fn f() { super::a::B::new() }"), ["a", "a::b", "c"]);
+    assert!(cycles("use crate::d::D; // crate::a::B").is_empty());
+}

@@ -1,0 +1,49 @@
+//! The programs and platforms of a release.
+
+use std::collections::BTreeMap;
+
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(super) const REPOSITORY: &str = env!("CARGO_PKG_REPOSITORY");
+pub(super) const OPERATOR: &str = "rivven-operator";
+pub(super) const PLUGIN: &str = "kubectl-rivven";
+/// In the operator's image.
+pub(super) const BACKUP: &str = "rivven-backup";
+
+/// Content by file name.
+pub(super) type Assets = BTreeMap<String, Vec<u8>>;
+
+/// A kind of machine that programs are released for, in Kubernetes' words and in those of Rust.
+pub(super) struct Platform {
+    pub(super) os: &'static str,
+    pub(super) arch: &'static str,
+    pub(super) target: &'static str,
+}
+
+pub(super) const PLATFORMS: [Platform; 4] = [
+    Platform {
+        os: "linux",
+        arch: "amd64",
+        target: "x86_64-unknown-linux-gnu",
+    },
+    Platform {
+        os: "linux",
+        arch: "arm64",
+        target: "aarch64-unknown-linux-gnu",
+    },
+    Platform {
+        os: "darwin",
+        arch: "amd64",
+        target: "x86_64-apple-darwin",
+    },
+    Platform {
+        os: "darwin",
+        arch: "arm64",
+        target: "aarch64-apple-darwin",
+    },
+];
+
+impl Platform {
+    pub(super) fn plugin(&self) -> String {
+        format!("{PLUGIN}-{VERSION}-{}-{}.tar.gz", self.os, self.arch)
+    }
+}

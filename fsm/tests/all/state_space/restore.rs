@@ -52,7 +52,7 @@ struct World {
 }
 
 impl World {
-    /// As `src/observe/cluster/restore.rs` looks at it.
+    /// As `src/cluster/observe/restore.rs` looks at it.
     fn observe(self) -> Observation {
         let mut o = cluster(&[State::Absent]);
         o.recorded = Some(Phase::Provisioning);

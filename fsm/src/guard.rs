@@ -3,6 +3,9 @@
 
 use crate::reason::{Cause, Reason};
 
+#[doc(hidden)]
+pub use crate::compat::guard::*;
+
 /// A check of an observation `O`.
 pub struct Guard<O: ?Sized> {
     /// No other guard of its list has the same.

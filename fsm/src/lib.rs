@@ -14,6 +14,7 @@
 
 pub mod backup;
 pub mod cluster;
+mod compat;
 pub mod connect;
 pub mod decision;
 mod execution;
@@ -33,3 +34,6 @@ pub use execution::StepRules;
 pub use guard::Guard;
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};
 pub use reason::{Cause, Reason};
+
+#[doc(hidden)]
+pub use compat::guard::Refusal;

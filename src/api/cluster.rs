@@ -11,11 +11,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::RestoreFrom;
-use super::common::{MetricsSpec, PullPolicy, defaults, is_false, is_zero};
+use super::common::{MetricsSpec, defaults, is_false, is_zero};
 use super::metadata::InheritedMetadata;
-use super::pods::SecurityContextSpec;
 use super::security::{AuthSpec, TlsSpec};
 use super::status::RivvenClusterStatus;
+
+#[doc(hidden)]
+pub use super::common::PullPolicy;
+#[doc(hidden)]
+pub use super::pods::SecurityContextSpec;
 
 /// A cluster of Rivven brokers.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]

@@ -1,4 +1,4 @@
-//! Released methods that have become functions or have a new name.
+//! Released methods of the observer, the executor and their memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -294,6 +294,10 @@ impl Memory {
 
     pub fn are_written_seen(&self, owner: &str, caches: &Caches) -> bool {
         written::are_cached(self, caches, owner)
+    }
+
+    pub fn forget_altered(&self, owner: &str) {
+        self.get(owner, |state| Some(take(&mut state.mutated)));
     }
 
     pub fn forget_written(&self, owner: &str) {

@@ -23,6 +23,9 @@ pub mod execute {
 }
 
 pub mod observe {
+    pub use self::{
+        ClusterView as ClusterSight, ConnectView as ConnectSight, TopicView as TopicSight,
+    };
     pub use crate::backup::observe::BackupView;
     pub use crate::cluster::observe::ClusterView;
     pub use crate::cluster::observe::history::Halt;
@@ -43,6 +46,7 @@ pub mod observe {
     }
 
     pub mod caches {
+        pub use self::progress::Progress;
         pub use crate::k8s::caches::{Cache, Caches, TopicNames};
 
         pub mod lean {
@@ -61,6 +65,7 @@ pub mod observe {
     }
 
     pub mod compare {
+        pub use super::ours::APART;
         pub use crate::k8s::compare::{
             DESIRED_HASH, hash, is_current, is_stale as is_behind, was_changed_by_others,
             was_written,

@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource;
 use kube::runtime::watcher;
 use rivven_fsm::retention::{Aged, Millis};
-use rivven_fsm::{Decision, Phase, Reason};
+use rivven_fsm::{Decision, Phase, Reason, cluster, topic};
 use tokio::time::Instant;
 
-use crate::api::RivvenTopic;
+use crate::api::{RivvenClusterSpec, RivvenTopic};
 use crate::broker::{Access, BrokerAddress, Brokers, CallObserver, Error, Token};
 use crate::k8s::caches::TopicNames;
 use crate::k8s::caches::progress::{Progress, Scope, Unreadable};
@@ -168,5 +168,21 @@ impl Brokers {
 
     pub fn listing(access: Access, observer: CallObserver, resync: Duration) -> Self {
         Self::with_resync(access, observer, resync)
+    }
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl RivvenClusterSpec {
+    pub fn wish(&self, name: &str) -> cluster::RequestedSpec {
+        self.requested(name)
+    }
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl RivvenTopic {
+    pub fn wish(&self) -> topic::RequestedSpec {
+        self.requested()
     }
 }

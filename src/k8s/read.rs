@@ -63,7 +63,7 @@ impl Reader {
     ) -> Result<Option<Value>, ObserveError> {
         match caches.json(kind, namespace, name) {
             None => self.json(kind, namespace, name).await,
-            cached => Ok(cached),
+            found => Ok(found),
         }
     }
 

@@ -38,8 +38,8 @@ pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
 /// its watch event: a decision from the old object would repeat the write until the event arrives.
 pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool {
     let is_pending = |write: &PendingWrite| {
-        let cached = caches.version(&write.kind, &write.namespace, &write.name);
-        cached.is_some_and(|cached| cached < write.version) && write.at.elapsed() < CACHE_TIMEOUT
+        let version = caches.version(&write.kind, &write.namespace, &write.name);
+        version.is_some_and(|version| version < write.version) && write.at.elapsed() < CACHE_TIMEOUT
     };
     let pending = memory.get(owner, |state| {
         state.pending_writes.retain(is_pending);

@@ -22,6 +22,7 @@ mod process_cli;
 mod process_client;
 mod process_leader;
 mod process_servers;
+mod released_api;
 mod render;
 mod revision;
 mod workflows;

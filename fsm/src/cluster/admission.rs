@@ -2,10 +2,13 @@
 
 use super::facts::partitions::named;
 use super::facts::{
-    Admission, Capabilities, Move, Partition, Partitions, Prerequisite, RequestedSpec, quantity,
+    Capabilities, Move, Partition, Partitions, Prerequisite, RequestedSpec, quantity,
 };
 use crate::guard::{Guard, list, refusals};
 use crate::reason::Reason;
+
+#[doc(hidden)]
+pub use super::facts::Admission;
 
 /// A new spec, with what it is checked against.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ mod deleted_claims;
 pub mod facts;
 pub mod image_check;
 pub mod plan;
-mod retry;
+pub(crate) mod retry;
 pub mod step;
 
 pub use admission::{Candidate, admit};
@@ -17,3 +17,6 @@ pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;
 pub use plan::{Plan, formation, storage};
 pub use step::{Leadership, Step};
+
+#[doc(hidden)]
+pub use crate::compat::cluster::{Refused, Wish, observation, replicas, rollout, scale, teardown};

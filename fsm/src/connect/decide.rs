@@ -7,17 +7,22 @@ use chrono::{DateTime, Utc};
 use super::changes::{changes, create_topic, is_scaling};
 use super::connector::Connector;
 use super::deletion;
-use super::guards::GUARDS;
 use super::observation::{Object, Observation, RequestedConnector, Topics, Worker};
 use super::placement::is_job;
 use super::state::{ConnectorState, State, states};
-use super::step::Step;
 use super::workers::{blocked_by, fault};
 use crate::decision::{Blocked, ConditionStatus, ConditionType, Decision};
 use crate::guard::{Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::topic::Cluster;
+
+#[doc(hidden)]
+pub use super::guards::GUARDS;
+#[doc(hidden)]
+pub use super::step::Step;
+#[doc(hidden)]
+pub use crate::compat::connect_decide::*;
 
 /// How often to ask workers about their connectors: nothing in Kubernetes reports that one fails.
 pub const ASK_AGAIN: Duration = Duration::from_secs(30);

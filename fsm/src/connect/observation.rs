@@ -4,13 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 
-use super::connector::Connector;
 use super::placement::{Placement, is_job};
-use super::topics::NewTopic;
 use crate::cluster::{Pod, Prerequisite, Presence};
 use crate::phase::Phase;
 use crate::reason::Cause;
 use crate::topic::Cluster;
+
+#[doc(hidden)]
+pub use super::connector::Connector;
+#[doc(hidden)]
+pub use super::topics::NewTopic;
+#[doc(hidden)]
+pub use crate::compat::connect_observation::*;
 
 /// An enabled connector of the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]

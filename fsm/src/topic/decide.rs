@@ -6,14 +6,20 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use super::deletion::{self, BROKER_RETRY};
-use super::guards::{GUARDS, OF_A_CHANGE};
+use super::guards::OF_A_CHANGE;
 use super::observation::{Acls, Cluster, Observation, Reported};
 use super::placement;
-use super::step::Step;
 use crate::decision::{ConditionStatus, ConditionType, Decision};
 use crate::guard::{Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
+
+#[doc(hidden)]
+pub use super::guards::GUARDS;
+#[doc(hidden)]
+pub use super::step::Step;
+#[doc(hidden)]
+pub use crate::compat::topic_decide::*;
 
 /// Decides what to record and what to do next.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {

@@ -7,6 +7,9 @@ use chrono::{DateTime, Utc};
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
+#[doc(hidden)]
+pub use crate::compat::topic_observation::*;
+
 /// What the spec asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedSpec {

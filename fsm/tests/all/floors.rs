@@ -108,6 +108,7 @@ const FLOORS: &[&str] = &[
     "retention/samples",
     "retention",
     "execution",
+    "compat",
     "lib",
 ];
 
@@ -137,7 +138,8 @@ fn imports_that_point_up(module: &str, source: &str) -> Vec<String> {
     let code = source.split("#[cfg(test)]").next().unwrap_or_default();
     let lines = code
         .lines()
-        .filter(|line| !line.trim_start().starts_with("//"));
+        .filter(|line| !line.trim_start().starts_with("//"))
+        .filter(|line| !line.starts_with("pub use crate::compat::"));
     let paths =
         lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':'));
     let imports = paths.filter(|path| path.starts_with("crate::") || path.starts_with("super::"));

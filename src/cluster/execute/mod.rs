@@ -38,7 +38,7 @@ pub(crate) async fn cluster_step(
 ) -> StepResult {
     match step {
         Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
-            executor.ensure_leader()?
+            executor.ensure_leader()?;
         }
         _ => executor.ensure_sole_leader().await?,
     }

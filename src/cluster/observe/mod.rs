@@ -137,8 +137,7 @@ pub async fn observe_cluster(
     )
     .await;
     Ok(build_view(
-        &observer.caches,
-        &observer.settings,
+        observer,
         stored,
         reported,
         chosen,
@@ -193,8 +192,9 @@ fn has_urgent_restart(caches: &Caches, stored: &Stored<'_>, reported: &Reported)
 }
 
 fn build_view(
-    caches: &Caches,
-    settings: &Settings,
+    Observer {
+        caches, settings, ..
+    }: &Observer,
     stored: Stored<'_>,
     reported: Reported,
     chosen: Chosen,

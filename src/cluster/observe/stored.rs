@@ -128,7 +128,7 @@ async fn read_stateful_set(
 ) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
     let name = names::stateful_set(key.name);
     match caches.stateful_sets.get(key.namespace, &name) {
-        Some(cached) => Ok(Some(cached)),
+        Some(set) => Ok(Some(set)),
         // The finalizer is added before anything is created, so there is nothing to read yet.
         None if !has_finalizer(cluster) => Ok(None),
         // The cache has only objects with the operator's labels, which a foreign one may lack.

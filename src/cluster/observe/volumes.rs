@@ -107,8 +107,8 @@ async fn measure_volumes(
 }
 
 /// Returns the requeue interval for unwatched state: disk usage, and why a pod is not created.
-pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) -> Option<Duration> {
-    let runs = observed.brokers.iter().any(|broker| broker.pod.is_some());
+pub(crate) fn poll_interval(observer: &Observer, seen: &fsm::Observation) -> Option<Duration> {
+    let runs = seen.brokers.iter().any(|broker| broker.pod.is_some());
     let measured = observer
         .kubelets
         .is_some()
@@ -116,7 +116,7 @@ pub(crate) fn poll_interval(observer: &Observer, observed: &fsm::Observation) ->
         .filter(|_| runs);
     measured
         .into_iter()
-        .chain(events_poll_interval(&observer.memory, observed))
+        .chain(events_poll_interval(&observer.memory, seen))
         .min()
 }
 

@@ -83,7 +83,7 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
         });
         refers && may_refer(caches, cluster_ns, cluster, namespace)
     };
-    let manager = |topic: &str| {
+    let owner = |topic: &str| {
         caches
             .topic_names
             .of_topic(cluster_ns, cluster, topic)
@@ -110,7 +110,7 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
         )
     });
     let promised = sources.chain(sinks).filter_map(|topic| {
-        let reason = manager(topic).map(|(namespace, name)| {
+        let reason = owner(topic).map(|(namespace, name)| {
             format!("RivvenTopic {namespace}/{name} is to make it: see there")
         });
         Some((topic.clone(), reason.or_else(|| unread.clone())?))

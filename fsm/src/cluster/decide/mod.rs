@@ -31,6 +31,9 @@ pub use parts::{PARTS, Part, PartRule, Plans};
 use phases::Situation;
 pub use phases::{PHASES, PhaseRule, Reasons};
 
+#[doc(hidden)]
+pub use crate::compat::cluster_decide::*;
+
 /// Decides what to record and what to do next. The same observation and time always give the same
 /// decision.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {

@@ -9,6 +9,9 @@ use super::pod::{Container, MissingPod, Pod, READY_WITHIN, Unschedulable};
 use super::volume::Claim;
 use crate::reason::Reason;
 
+#[doc(hidden)]
+pub use crate::compat::cluster_diagnosis::*;
+
 /// How long a pod may wait for the scheduler before that is a fault. The first attempts fail while
 /// a volume is provisioned or an autoscaler adds a node.
 pub const SCHEDULING_GRACE: Duration = Duration::from_secs(10);

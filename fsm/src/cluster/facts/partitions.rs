@@ -6,6 +6,9 @@ use std::sync::Arc;
 use crate::decision::Blocked;
 use crate::reason::{Cause, Reason};
 
+#[doc(hidden)]
+pub use crate::compat::cluster_partitions::*;
+
 /// The ordinal of a replica on a node that is no broker of the StatefulSet. It affects no restart.
 pub const ELSEWHERE: u32 = u32::MAX;
 

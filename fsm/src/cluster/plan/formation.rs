@@ -7,11 +7,14 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::facts::members::{leader, voters};
-use crate::cluster::facts::{Broker, Membership, Observation};
+use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
 use crate::guard::{Guard, refusals};
 use crate::reason::{Cause, Reason};
+
+#[doc(hidden)]
+pub use crate::cluster::facts::Membership;
 
 /// The broker that is told. Two calls, of two operators or of one that lost a reply, must meet at
 /// one broker, which then refuses the second.

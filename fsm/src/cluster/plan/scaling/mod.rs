@@ -11,8 +11,8 @@
 mod guards;
 mod leftovers;
 mod members;
-mod replicas;
-mod scale_in;
+pub(crate) mod replicas;
+pub(crate) mod scale_in;
 mod scale_out;
 mod writes;
 

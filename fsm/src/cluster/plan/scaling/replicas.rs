@@ -15,7 +15,7 @@ use crate::guard::Guard;
 use crate::reason::Reason;
 
 /// How many replicas move at once. Each is a copy of a whole partition, beside the usual load.
-const BATCH: usize = 16;
+pub const BATCH: usize = 16;
 
 /// What a recorded move needs next.
 enum Next {

@@ -18,7 +18,7 @@ use crate::reason::Reason;
 
 /// How long a broker must have been empty before it leaves. Closes the race with a topic that is
 /// being created: its replicas may have been placed on the broker and not be visible yet.
-const EMPTY_FOR: Duration = Duration::from_secs(3);
+pub const EMPTY_FOR: Duration = Duration::from_secs(3);
 
 /// Done when nothing is left of a broker that is not desired.
 pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {

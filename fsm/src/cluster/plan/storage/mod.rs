@@ -8,7 +8,7 @@ mod auto_expand;
 mod claims;
 
 use crate::cluster::facts::diagnosis::{Health, diagnose};
-use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet, quantity};
+use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
 use crate::decision::Planned;
@@ -18,6 +18,11 @@ use crate::window;
 pub use auto_expand::{rests_until, size};
 pub use claims::desired_request;
 use claims::{expansion, is_too_small, names, stuck, usable};
+
+#[doc(hidden)]
+pub use crate::cluster::facts::quantity;
+#[doc(hidden)]
+pub use crate::compat::cluster_storage::*;
 
 /// An expansion, with what its stages have in common.
 struct Expansion<'a> {

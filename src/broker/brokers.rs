@@ -175,13 +175,27 @@ impl Brokers {
             .call(&self.shared.caller, address, container_id, request)
             .await
     }
+}
 
-    /// Returns the requested freshness, or `Settled` when offline.
-    pub(super) fn freshness(&self, request: Freshness) -> Freshness {
-        if self.shared.caller.access.is_offline() {
-            Freshness::Settled
-        } else {
-            request
-        }
+/// Returns the requested freshness, or `Settled` when offline.
+pub(super) fn effective_freshness(brokers: &Brokers, request: Freshness) -> Freshness {
+    if brokers.shared.caller.access.is_offline() {
+        Freshness::Settled
+    } else {
+        request
     }
+}
+
+/// Makes a call that may block the broker's connection for long, on a session of its own.
+pub(super) async fn slow_call<R: Request>(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    container_id: &str,
+    request: &R,
+) -> Result<R::Answer, Error> {
+    let (known, caller) = (brokers.known(address), &brokers.shared.caller);
+    known
+        .sessions
+        .slow_call(caller, address, container_id, request)
+        .await
 }

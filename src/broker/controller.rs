@@ -68,57 +68,15 @@ impl Brokers {
         token: &Token,
         to: &str,
     ) -> Result<(), Error> {
-        if self.hand_over(leader, token, to).await? == Handover::AddressUnknown {
-            self.register_address(leader, token, to).await?;
-            if self.hand_over(leader, token, to).await? == Handover::AddressUnknown {
+        if hand_over(self, leader, token, to).await? == Handover::AddressUnknown {
+            register_address(self, leader, token, to).await?;
+            if hand_over(self, leader, token, to).await? == Handover::AddressUnknown {
                 return Err(Error::refused(format!(
                     "the controller's leader was told where {to} is, and does not know it"
                 )));
             }
         }
         Ok(())
-    }
-
-    async fn hand_over(
-        &self,
-        leader: &BrokerAddress,
-        token: &Token,
-        to: &str,
-    ) -> Result<Handover, Error> {
-        let caller = &self.shared.caller;
-        caller
-            .timed(
-                "transfer_leadership",
-                admin::transfer_leadership(caller, leader, token, to),
-            )
-            .await
-    }
-
-    /// Sends the leader a voter's address, taken from the leader's own membership. Adding an
-    /// existing member as a learner changes nothing else.
-    async fn register_address(
-        &self,
-        leader: &BrokerAddress,
-        token: &Token,
-        node_id: &str,
-    ) -> Result<(), Error> {
-        let caller = &self.shared.caller;
-        let nodes = caller
-            .timed("membership", admin::membership(caller, leader, token))
-            .await?;
-        let node = nodes
-            .into_iter()
-            .find(|node| node.is_voter && node.id == raft_id(node_id));
-        let node = node.ok_or_else(|| Error::refused(format!("{node_id} is no voter")))?;
-        self.add_learner(
-            leader,
-            token,
-            &Member {
-                node_id: node_id.to_owned(),
-                addr: node.addr,
-            },
-        )
-        .await
     }
 
     /// Sets the replicas of a partition, by node id, at the controller's leader.
@@ -132,7 +90,7 @@ impl Brokers {
         let partition = json!({ "topic": topic, "partition": partition });
         let command =
             json!({ "ReassignPartition": { "partition": partition, "replicas": replicas } });
-        self.propose("reassign", leader, token, &command).await
+        propose(self, "reassign", leader, token, &command).await
     }
 
     /// Elects the node `to` as the leader of a partition, through the controller leader.
@@ -151,20 +109,63 @@ impl Brokers {
             "leader": to,
             "epoch": chrono::Utc::now().timestamp_millis(),
         } });
-        self.propose("elect_leader", leader, token, &command).await
+        propose(self, "elect_leader", leader, token, &command).await
     }
+}
 
-    /// Proposes a change of the metadata to the controller's leader.
-    pub(super) async fn propose(
-        &self,
-        operation: &'static str,
-        leader: &BrokerAddress,
-        token: &Token,
-        command: &Value,
-    ) -> Result<(), Error> {
-        let caller = &self.shared.caller;
-        caller
-            .timed(operation, admin::propose(caller, leader, token, command))
-            .await
-    }
+async fn hand_over(
+    brokers: &Brokers,
+    leader: &BrokerAddress,
+    token: &Token,
+    to: &str,
+) -> Result<Handover, Error> {
+    let caller = &brokers.shared.caller;
+    caller
+        .timed(
+            "transfer_leadership",
+            admin::transfer_leadership(caller, leader, token, to),
+        )
+        .await
+}
+
+/// Sends the leader a voter's address, taken from the leader's own membership. Adding an
+/// existing member as a learner changes nothing else.
+async fn register_address(
+    brokers: &Brokers,
+    leader: &BrokerAddress,
+    token: &Token,
+    node_id: &str,
+) -> Result<(), Error> {
+    let caller = &brokers.shared.caller;
+    let nodes = caller
+        .timed("membership", admin::membership(caller, leader, token))
+        .await?;
+    let node = nodes
+        .into_iter()
+        .find(|node| node.is_voter && node.id == raft_id(node_id));
+    let node = node.ok_or_else(|| Error::refused(format!("{node_id} is no voter")))?;
+    brokers
+        .add_learner(
+            leader,
+            token,
+            &Member {
+                node_id: node_id.to_owned(),
+                addr: node.addr,
+            },
+        )
+        .await
+}
+
+/// Proposes a change of the metadata to the controller's leader.
+pub(super) async fn propose(
+    brokers: &Brokers,
+    operation: &'static str,
+    leader: &BrokerAddress,
+    token: &Token,
+    command: &Value,
+) -> Result<(), Error> {
+    let caller = &brokers.shared.caller;
+    caller
+        .timed(operation, admin::propose(caller, leader, token, command))
+        .await
 }

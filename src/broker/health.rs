@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::access::BrokerAddress;
 use super::admin;
-use super::brokers::Brokers;
+use super::brokers::{Brokers, effective_freshness};
 use super::descriptions::DescribePartitions;
 use super::error::Error;
 use super::remembered::{Cached, Freshness, RECENT, RESPONSE_TTL, of};
@@ -46,14 +46,16 @@ impl Brokers {
         let known = self.known(address);
         let mut slot = known.health.lock().await;
         let before = of(slot.as_ref(), container_id);
-        if let Some(cached) = before.filter(|cached| cached.is(self.freshness(inquiry.freshness))) {
+        if let Some(cached) =
+            before.filter(|cached| cached.is(effective_freshness(self, inquiry.freshness)))
+        {
             return cached.answer.clone();
         }
         let failures = before.map_or(0, |cached| cached.failures);
         let unhealthy = before
             .filter(|cached| matches!(cached.answer, Answer::Reported { healthy: false, .. }));
         let since = unhealthy.map_or_else(Instant::now, |cached| cached.since);
-        let cached = match self.probe(address, container_id, inquiry).await {
+        let cached = match probe(self, address, container_id, inquiry).await {
             Ok(answer @ Answer::Reported { healthy: true, .. }) => {
                 Cached::answer(container_id, answer, RESPONSE_TTL)
             }
@@ -83,48 +85,6 @@ impl Brokers {
         slot.insert(cached).answer.clone()
     }
 
-    async fn probe(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
-        inquiry: &Inquiry<'_>,
-    ) -> Result<Answer, Error> {
-        let caller = &self.shared.caller;
-        let (health, version) = tokio::try_join!(
-            caller.timed("health", admin::health(caller, address)),
-            caller.timed("version", admin::version(caller, address))
-        )?;
-        // The process reports healthy even without a client port (observed on 0.0.22).
-        self.call(address, container_id, &Ping).await?;
-        let mut healthy = health.ok;
-        let membership = match inquiry.token {
-            None => Membership::Alone,
-            Some(token) => {
-                let nodes = caller
-                    .timed("membership", admin::membership(caller, address, token))
-                    .await;
-                if nodes.as_ref().is_err_and(Error::is_unauthorized) {
-                    // The caller fills this in, because it knows where the token is stored.
-                    let remedy = String::new();
-                    return Ok(Answer::TokenRefused { remedy });
-                }
-                if health.leader {
-                    let reads = admin::reads_linearizably(caller, address, token);
-                    healthy &= caller.timed("linearizable", reads).await?;
-                }
-                membership(&nodes?, inquiry.member)
-            }
-        };
-        Ok(Answer::Reported {
-            healthy,
-            down: false,
-            version,
-            node_id: health.node_id,
-            leader: health.leader,
-            membership,
-        })
-    }
-
     /// Returns the metadata of all partitions. `ordinal` maps a node id to a broker ordinal.
     pub async fn partitions(
         &self,
@@ -136,7 +96,7 @@ impl Brokers {
         let known = self.known(address);
         let mut slot = known.partitions.lock().await;
         let failures = match of(slot.as_ref(), container_id) {
-            Some(cached) if cached.is(self.freshness(freshness)) => {
+            Some(cached) if cached.is(effective_freshness(self, freshness)) => {
                 return cached.answer.clone();
             }
             Some(cached) => cached.failures,
@@ -182,6 +142,48 @@ impl Brokers {
             .await;
         refusal.map(|refusal| refusal.to_string())
     }
+}
+
+async fn probe(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    container_id: &str,
+    inquiry: &Inquiry<'_>,
+) -> Result<Answer, Error> {
+    let caller = &brokers.shared.caller;
+    let (health, version) = tokio::try_join!(
+        caller.timed("health", admin::health(caller, address)),
+        caller.timed("version", admin::version(caller, address))
+    )?;
+    // The process reports healthy even without a client port (observed on 0.0.22).
+    brokers.call(address, container_id, &Ping).await?;
+    let mut healthy = health.ok;
+    let membership = match inquiry.token {
+        None => Membership::Alone,
+        Some(token) => {
+            let nodes = caller
+                .timed("membership", admin::membership(caller, address, token))
+                .await;
+            if nodes.as_ref().is_err_and(Error::is_unauthorized) {
+                // The caller fills this in, because it knows where the token is stored.
+                let remedy = String::new();
+                return Ok(Answer::TokenRefused { remedy });
+            }
+            if health.leader {
+                let reads = admin::reads_linearizably(caller, address, token);
+                healthy &= caller.timed("linearizable", reads).await?;
+            }
+            membership(&nodes?, inquiry.member)
+        }
+    };
+    Ok(Answer::Reported {
+        healthy,
+        down: false,
+        version,
+        node_id: health.node_id,
+        leader: health.leader,
+        membership,
+    })
 }
 
 fn membership(nodes: &[admin::Node], member: &(dyn Fn(&str) -> Option<u32> + Sync)) -> Membership {

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::access::BrokerAddress;
 use super::admin::{self, Dashboard};
-use super::brokers::Brokers;
+use super::brokers::{Brokers, slow_call};
 use super::error::Error;
 use super::record_requests::{DeleteRecords, FindOldRecords, IsEmpty};
-use super::request::Request;
 use super::token::Token;
+use super::topics::{changed, listed};
 
 /// Bounded, because the broker handles the requests of a connection sequentially.
 const CONCURRENT_PARTITIONS: usize = 16;
@@ -26,7 +26,8 @@ impl Brokers {
         (topic, partition): (&str, u32),
         before: Millis,
     ) -> Result<Aged, Error> {
-        self.slow_call(
+        slow_call(
+            self,
             address,
             container_id,
             &FindOldRecords {
@@ -47,10 +48,14 @@ impl Brokers {
         topic: &str,
         offsets: &[(u32, u64)],
     ) -> Result<(), Error> {
-        let outcome = self
-            .slow_call(address, container_id, &DeleteRecords { topic, offsets })
-            .await;
-        self.changed(address, topic).await;
+        let outcome = slow_call(
+            self,
+            address,
+            container_id,
+            &DeleteRecords { topic, offsets },
+        )
+        .await;
+        changed(self, address, topic).await;
         outcome
     }
 
@@ -118,23 +123,10 @@ impl Brokers {
                 ..
             })) => now.checked_sub(since(began)?),
             // Only a fallback: if the clock was set back since the listing, new records seem old.
-            _ => self
-                .listed(address)
+            _ => listed(self, address)
                 .await?
                 .now()?
                 .checked_sub(since(began)?),
         }
-    }
-
-    pub(super) async fn slow_call<R: Request>(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
-        request: &R,
-    ) -> Result<R::Answer, Error> {
-        self.known(address)
-            .sessions
-            .slow_call(&self.shared.caller, address, container_id, request)
-            .await
     }
 }

@@ -7,7 +7,7 @@ use rivven_protocol::{MessageData, Request as Wire, Response};
 
 use super::access::BrokerAddress;
 use super::admin::{self, PartitionOffsets};
-use super::brokers::Brokers;
+use super::brokers::{Brokers, slow_call};
 use super::connection::{Connection, unexpected};
 use super::error::Error;
 use super::request::Request;
@@ -47,21 +47,26 @@ impl Brokers {
         container_id: &str,
         unread: &Unread,
     ) -> Result<Vec<Weighed>, Error> {
-        match self
-            .slow_call(
-                address,
-                container_id,
-                &WeighRecords {
-                    unread,
-                    records: unread.records,
-                },
-            )
-            .await
+        match slow_call(
+            self,
+            address,
+            container_id,
+            &WeighRecords {
+                unread,
+                records: unread.records,
+            },
+        )
+        .await
         {
             // The response would exceed the protocol's size limit.
             Err(Error::Refused { words, .. }) if words.starts_with("INTERNAL_ERROR") => {
-                self.slow_call(address, container_id, &WeighRecords { unread, records: 1 })
-                    .await
+                slow_call(
+                    self,
+                    address,
+                    container_id,
+                    &WeighRecords { unread, records: 1 },
+                )
+                .await
             }
             answer => answer,
         }

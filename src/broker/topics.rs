@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::access::BrokerAddress;
 use super::admin::{self, Dashboard, TopicEntry};
 use super::brokers::{BrokerState, Brokers};
+use super::controller::propose;
 use super::descriptions::{DescribeConfigs, DescribeTopic, DescribeTopics, ListTopics, TopicState};
 use super::error::Error;
 use super::listing::Listing;
@@ -34,10 +35,9 @@ impl Brokers {
             None => 0,
         };
         let listing = if replicates {
-            self.list_replicated(address, container_id).await
+            list_replicated(self, address, container_id).await
         } else {
-            self.list_standalone(address, container_id, &known, token)
-                .await
+            list_standalone(self, address, container_id, &known, token).await
         };
         let cached = match listing {
             Ok(listing) => {
@@ -46,85 +46,6 @@ impl Brokers {
             Err(error) => Cached::failure(container_id, Err(error), failures),
         };
         slot.insert(cached).answer.clone()
-    }
-
-    async fn list_replicated(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
-    ) -> Result<Listing, Error> {
-        let topics = self.call(address, container_id, &DescribeTopics).await?;
-        Ok(Listing::of(
-            topics.into_iter().map(|(name, state)| (name, Some(state))),
-        ))
-    }
-
-    async fn list_standalone(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
-        known: &BrokerState,
-        token: Option<&Token>,
-    ) -> Result<Listing, Error> {
-        let caller = &self.shared.caller;
-        // Only an optimization: the broker may have no dashboard, or the token may have changed.
-        let dashboard = match token {
-            Some(token) => caller
-                .timed("dashboard", admin::dashboard(caller, address, token))
-                .await
-                .ok()
-                .flatten(),
-            None => None,
-        };
-        known.groups.set_lags(
-            dashboard
-                .as_ref()
-                .map_or(&[][..], |dashboard| &dashboard.consumer_groups),
-        );
-        let Some(Dashboard {
-            topics, timestamp, ..
-        }) = dashboard
-        else {
-            // Each topic is then described individually.
-            let names = self.call(address, container_id, &ListTopics).await?;
-            return Ok(Listing::of(names.into_iter().map(|name| (name, None))));
-        };
-        let clock = timestamp.map(|time| (time, Instant::now()));
-        let names = topics.iter().map(|topic| topic.name.clone()).collect();
-        let mut configs = self
-            .call(address, container_id, &DescribeConfigs(names))
-            .await?;
-        let listing = Listing::of(topics.into_iter().map(
-            |TopicEntry {
-                 name,
-                 partitions,
-                 message_count,
-                 ..
-             }| {
-                let state = configs.remove(&name).map(|config| TopicState {
-                    partitions,
-                    replication: None,
-                    in_sync: None,
-                    records: Some(message_count),
-                    config,
-                });
-                (name, state)
-            },
-        ));
-        Ok(listing.with_clock(clock))
-    }
-
-    /// Returns the cached listing, even if it has expired.
-    pub(super) async fn listed(&self, address: &BrokerAddress) -> Option<Arc<Listing>> {
-        self.known(address)
-            .topics
-            .lock()
-            .await
-            .as_ref()?
-            .answer
-            .as_ref()
-            .ok()
-            .cloned()
     }
 
     /// Returns a topic's state, or `None` if it does not exist. Uses the listing, unless the topic
@@ -167,7 +88,7 @@ impl Brokers {
         let outcome = self
             .call(address, container_id, &CreateTopic { topic, partitions })
             .await;
-        self.created(address, topic, &outcome).await;
+        created(self, address, topic, &outcome).await;
         outcome
     }
 
@@ -196,12 +117,12 @@ impl Brokers {
             },
             "partition_assignments": assignments,
         } });
-        let outcome = self.propose("create_topic", address, token, &command).await;
+        let outcome = propose(self, "create_topic", address, token, &command).await;
         if outcome.as_ref().is_err_and(Error::is_not_leader) {
             // The cached health, which named this broker as the leader, is stale.
             *self.known(address).health.lock().await = None;
         }
-        self.created(address, topic, &outcome).await;
+        created(self, address, topic, &outcome).await;
         outcome
     }
 
@@ -216,7 +137,7 @@ impl Brokers {
         let outcome = self
             .call(address, container_id, &GrowTopic { topic, partitions })
             .await;
-        self.changed(address, topic).await;
+        changed(self, address, topic).await;
         outcome
     }
 
@@ -231,7 +152,7 @@ impl Brokers {
         let outcome = self
             .call(address, container_id, &AlterTopic { topic, entries })
             .await;
-        self.changed(address, topic).await;
+        changed(self, address, topic).await;
         outcome
     }
 
@@ -243,25 +164,110 @@ impl Brokers {
         topic: &str,
     ) -> Result<(), Error> {
         let outcome = self.call(address, container_id, &DeleteTopic(topic)).await;
-        self.changed(address, topic).await;
+        changed(self, address, topic).await;
         outcome
     }
+}
 
-    async fn created(&self, address: &BrokerAddress, topic: &str, outcome: &Result<(), Error>) {
-        // Deleted records of an earlier topic with this name reappear.
-        self.known(address).clean().1.remove(topic);
-        let Some(listing) = self.listed(address).await else {
-            return;
-        };
-        match outcome {
-            Err(error) if !error.is_already_exists() => listing.changed(topic),
-            _ => listing.created(topic),
-        }
+async fn list_replicated(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    container_id: &str,
+) -> Result<Listing, Error> {
+    let topics = brokers.call(address, container_id, &DescribeTopics).await?;
+    Ok(Listing::of(
+        topics.into_iter().map(|(name, state)| (name, Some(state))),
+    ))
+}
+
+async fn list_standalone(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    container_id: &str,
+    known: &BrokerState,
+    token: Option<&Token>,
+) -> Result<Listing, Error> {
+    let caller = &brokers.shared.caller;
+    // Only an optimization: the broker may have no dashboard, or the token may have changed.
+    let dashboard = match token {
+        Some(token) => caller
+            .timed("dashboard", admin::dashboard(caller, address, token))
+            .await
+            .ok()
+            .flatten(),
+        None => None,
+    };
+    known.groups.set_lags(
+        dashboard
+            .as_ref()
+            .map_or(&[][..], |dashboard| &dashboard.consumer_groups),
+    );
+    let Some(Dashboard {
+        topics, timestamp, ..
+    }) = dashboard
+    else {
+        // Each topic is then described individually.
+        let names = brokers.call(address, container_id, &ListTopics).await?;
+        return Ok(Listing::of(names.into_iter().map(|name| (name, None))));
+    };
+    let clock = timestamp.map(|time| (time, Instant::now()));
+    let names = topics.iter().map(|topic| topic.name.clone()).collect();
+    let mut configs = brokers
+        .call(address, container_id, &DescribeConfigs(names))
+        .await?;
+    let listing = Listing::of(topics.into_iter().map(
+        |TopicEntry {
+             name,
+             partitions,
+             message_count,
+             ..
+         }| {
+            let state = configs.remove(&name).map(|config| TopicState {
+                partitions,
+                replication: None,
+                in_sync: None,
+                records: Some(message_count),
+                config,
+            });
+            (name, state)
+        },
+    ));
+    Ok(listing.with_clock(clock))
+}
+
+/// Returns the cached listing, even if it has expired.
+pub(super) async fn listed(brokers: &Brokers, address: &BrokerAddress) -> Option<Arc<Listing>> {
+    brokers
+        .known(address)
+        .topics
+        .lock()
+        .await
+        .as_ref()?
+        .answer
+        .as_ref()
+        .ok()
+        .cloned()
+}
+
+async fn created(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    topic: &str,
+    outcome: &Result<(), Error>,
+) {
+    // Deleted records of an earlier topic with this name reappear.
+    brokers.known(address).clean().1.remove(topic);
+    let Some(listing) = listed(brokers, address).await else {
+        return;
+    };
+    match outcome {
+        Err(error) if !error.is_already_exists() => listing.changed(topic),
+        _ => listing.created(topic),
     }
+}
 
-    pub(super) async fn changed(&self, address: &BrokerAddress, topic: &str) {
-        if let Some(listing) = self.listed(address).await {
-            listing.changed(topic);
-        }
+pub(super) async fn changed(brokers: &Brokers, address: &BrokerAddress, topic: &str) {
+    if let Some(listing) = listed(brokers, address).await {
+        listing.changed(topic);
     }
 }

@@ -1,0 +1,193 @@
+//! The configuration file. Connectors parse their own entries, so that a mistake in one does not
+//! stop the others.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Config {
+    version: Option<String>,
+    pub(crate) broker: Broker,
+    #[serde(default)]
+    pub(crate) settings: Settings,
+    #[serde(default)]
+    pub(crate) sources: BTreeMap<String, Value>,
+    #[serde(default)]
+    pub(crate) sinks: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Broker {
+    pub(crate) bootstrap_servers: Vec<String>,
+    #[serde(default = "number::<10_000>")]
+    pub(crate) connection_timeout_ms: u64,
+    #[serde(default = "number::<60_000>")]
+    pub(crate) request_timeout_ms: u64,
+    #[serde(default)]
+    pub(crate) tls: BrokerTls,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct BrokerTls {
+    pub(crate) enabled: bool,
+    pub(crate) ca_path: Option<PathBuf>,
+    pub(crate) cert_path: Option<PathBuf>,
+    pub(crate) key_path: Option<PathBuf>,
+    pub(crate) server_name: Option<String>,
+    pub(crate) insecure: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Settings {
+    pub(crate) topic: Topics,
+    pub(crate) retry: Retry,
+    pub(crate) health: Listener,
+    pub(crate) metrics: Listener,
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Topics {
+    pub(crate) auto_create: bool,
+    pub(crate) default_partitions: u32,
+    pub(crate) default_replication_factor: u32,
+}
+
+impl Default for Topics {
+    fn default() -> Self {
+        Self {
+            auto_create: true,
+            default_partitions: 1,
+            default_replication_factor: 1,
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Retry {
+    pub(crate) max_retries: u32,
+    initial_backoff_ms: u64,
+    max_backoff_ms: u64,
+}
+
+impl Default for Retry {
+    fn default() -> Self {
+        Self {
+            max_retries: 10,
+            initial_backoff_ms: 100,
+            max_backoff_ms: 30_000,
+        }
+    }
+}
+
+impl Retry {
+    pub(crate) fn backoff(&self, failures: u32) -> Duration {
+        let doubled = self
+            .initial_backoff_ms
+            .saturating_mul(2_u64.saturating_pow(failures));
+        Duration::from_millis(doubled.min(self.max_backoff_ms).max(10))
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Listener {
+    pub(crate) enabled: bool,
+    pub(crate) address: Option<std::net::IpAddr>,
+    pub(crate) port: Option<u16>,
+}
+
+impl Config {
+    pub(crate) fn load(path: &Path) -> Result<Self> {
+        let name = path.display();
+        let text = std::fs::read_to_string(path)
+            .with_context(|| format!("cannot read {name}; check --config"))?;
+        // The parser's own message quotes the line, which may hold a secret.
+        let value = serde_saphyr::from_str(&substitute(&text)?).map_err(|error| {
+            let line = error.location().map_or(1, |location| location.line());
+            anyhow!("{name} is not valid YAML: correct line {line}, or the variables in it")
+        })?;
+        let config: Self = parse(&value)?;
+        ensure!(
+            config
+                .version
+                .as_ref()
+                .is_none_or(|version| version == "1.0"),
+            "version is unsupported: set it to \"1.0\""
+        );
+        ensure!(
+            !config.broker.bootstrap_servers.is_empty(),
+            "broker.bootstrap_servers is empty: add HOST:PORT"
+        );
+        Ok(config)
+    }
+}
+
+/// Replaces `${NAME}` and `${NAME:-default}`. Values are not searched again.
+fn substitute(mut text: &str) -> Result<String> {
+    let mut result = String::new();
+    while let Some((before, rest)) = text.split_once("${")
+        && let Some((placeholder, after)) = rest.split_once('}')
+    {
+        let (name, default) = placeholder
+            .split_once(":-")
+            .map_or((placeholder, None), |(name, default)| (name, Some(default)));
+        ensure!(
+            name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'),
+            "the file has a \"${{\" that starts no variable: write its $ as \\x24 in double quotes"
+        );
+        let variable = std::env::var(name).ok();
+        let value = variable.as_deref().or(default).with_context(|| {
+            format!("the variable {name} is not set: set it, or give it a default")
+        })?;
+        result.extend([before, value]);
+        text = after;
+    }
+    Ok(result + text)
+}
+
+/// A connector's entry without its `enabled` key, unless that is false.
+pub(crate) fn if_enabled(entry: &Value) -> Option<Value> {
+    let mut entry = entry.clone();
+    let enabled = entry["enabled"].as_bool();
+    if enabled.is_some() {
+        entry.as_object_mut()?.remove("enabled");
+    }
+    enabled.unwrap_or(true).then_some(entry)
+}
+
+/// Deserializes settings. An error names the setting but not its value, which may be secret.
+pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    let empty = Value::Object(serde_json::Map::new());
+    let value = if value.is_null() { &empty } else { value };
+    serde_path_to_error::deserialize(value).map_err(|error| {
+        let (path, message) = (error.path(), error.inner().to_string());
+        match message.rsplit_once(", expected ") {
+            Some((_, expected)) if !message.starts_with("unknown field") => {
+                anyhow!("invalid setting {path}: expected {expected}")
+            }
+            _ if path.iter().len() == 0 => anyhow!("invalid settings: {message}"),
+            _ => anyhow!("invalid setting {path}: {message}"),
+        }
+    })
+}
+
+/// A default for serde, which takes only functions.
+pub(crate) fn number<const N: u64>() -> u64 {
+    N
+}
+
+pub(crate) fn yes() -> bool {
+    true
+}

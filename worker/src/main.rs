@@ -1,0 +1,171 @@
+//! Runs the sources and sinks of a configuration file. `docs/worker.md` is the manual.
+
+mod broker;
+mod config;
+mod connector;
+mod error;
+mod http;
+mod metrics;
+mod net;
+mod redact;
+mod server;
+mod sink;
+mod source;
+mod status;
+mod tls;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::{Parser, Subcommand};
+use futures::future::join_all;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tracing_subscriber::filter::{EnvFilter, filter_fn};
+use tracing_subscriber::prelude::*;
+
+use crate::config::Config;
+use crate::connector::{Connector, Context};
+use crate::redact::Redactor;
+use crate::status::{Role, Status};
+
+/// Shorter than the ten seconds after which Kubernetes kills a worker.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Runs the sources and sinks of a configuration file.
+#[derive(Parser)]
+#[command(version)]
+struct Arguments {
+    /// The configuration file.
+    #[arg(short, long, global = true, default_value = "connect.yaml")]
+    config: PathBuf,
+    /// Log more.
+    #[arg(short, long, global = true)]
+    verbose: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Run all enabled connectors (the default).
+    Run,
+    /// Check the file without connecting to anything.
+    Validate,
+}
+
+type Configured = (Context, Result<Box<dyn Connector>>);
+
+// A fixed number of threads, so that memory does not grow with the size of the node.
+#[tokio::main(worker_threads = 2)]
+async fn main() {
+    let arguments = Arguments::parse();
+    init_logging(arguments.verbose);
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let result = execute(arguments).await;
+    if let Err(error) = &result {
+        eprintln!("error: {error:#}");
+    }
+    // Returning would wait for blocked threads, such as a DNS lookup.
+    std::process::exit(result.is_err().into());
+}
+
+fn init_logging(verbose: bool) {
+    let level = if verbose { "debug" } else { "info" };
+    tracing_subscriber::registry()
+        .with(EnvFilter::try_from_default_env().unwrap_or_else(|_| level.into()))
+        // Libraries log URLs and requests without redaction.
+        .with(filter_fn(|event| {
+            event.target().starts_with(module_path!())
+        }))
+        .with(
+            tracing_subscriber::fmt::layer()
+                .with_target(false)
+                .with_writer(std::io::stderr),
+        )
+        .init();
+}
+
+async fn execute(arguments: Arguments) -> Result<()> {
+    let config = Arc::new(Config::load(&arguments.config)?);
+    let stop = CancellationToken::new();
+    let mut connectors = Vec::new();
+    for (role, entries) in [(Role::Source, &config.sources), (Role::Sink, &config.sinks)] {
+        for (name, entry) in entries {
+            let Some(entry) = config::if_enabled(entry) else {
+                continue;
+            };
+            let status = Arc::new(Status::new(role, name, Redactor::new(&entry)));
+            let connector = match role {
+                Role::Source => source::create(&entry),
+                Role::Sink => sink::create(&entry),
+            };
+            connectors.push((
+                Context {
+                    config: config.clone(),
+                    status,
+                    stop: stop.clone(),
+                },
+                connector,
+            ));
+        }
+    }
+    for (context, connector) in &connectors {
+        if let Err(error) = connector {
+            context.status.fail(error);
+        }
+    }
+    if let Some(Command::Validate) = arguments.command {
+        ensure!(
+            connectors.iter().all(|(_, connector)| connector.is_ok()),
+            "some connectors are invalid: correct the settings named above"
+        );
+        return Ok(());
+    }
+    run(&config, connectors, &stop).await
+}
+
+async fn run(config: &Config, connectors: Vec<Configured>, stop: &CancellationToken) -> Result<()> {
+    if connectors.is_empty() {
+        tracing::warn!("no connector is enabled");
+        return Ok(());
+    }
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let statuses = connectors.iter().map(|(context, _)| context.status.clone());
+    server::start(&config.settings, statuses.collect()).await?;
+
+    let (mut finite, mut endless) = (Vec::new(), Vec::new());
+    for (context, connector) in connectors {
+        let Ok(connector) = connector else { continue };
+        let tasks = if connector.is_finite() {
+            &mut finite
+        } else {
+            &mut endless
+        };
+        tasks.push(tokio::spawn(connector::supervise(connector, context)));
+    }
+    let has_finite = !finite.is_empty();
+    let complete = tokio::select! {
+        results = join_all(finite), if has_finite => results.iter().all(Result::is_ok),
+        _ = terminate.recv() => !has_finite,
+        _ = interrupt.recv() => !has_finite,
+    };
+    stop.cancel();
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, join_all(endless))
+        .await
+        .is_err()
+    {
+        tracing::warn!(
+            "some connectors did not stop in time; the next start repeats their last records"
+        );
+    }
+    // A Job would take exit code 0 for completion.
+    ensure!(
+        complete,
+        "stopped before all finite sources had ended: start the worker again"
+    );
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! The statuses as Prometheus metrics, under the names that `rivven-connect` declares.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use anyhow::Result;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+
+use crate::status::{Role, State, Status};
+
+pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+type Labels = Vec<(&'static str, String)>;
+
+pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<String> {
+    let mut registry = Registry::with_prefix("rivven_connect");
+    registry.register(
+        "uptime_seconds",
+        "Time since the worker started",
+        ConstGauge::new(uptime.as_secs_f64()),
+    );
+    for role in [Role::Source, Role::Sink] {
+        register(
+            registry.sub_registry_with_prefix(role.as_str()),
+            role,
+            statuses,
+        );
+    }
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &registry)?;
+    Ok(text)
+}
+
+fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
+    let [events, errors, dead_letters]: [Family<Labels, Counter>; 3] = Default::default();
+    let [running, states, backlog]: [Family<Labels, Gauge<u64, AtomicU64>>; 3] = Default::default();
+    for status in statuses.iter().filter(|status| status.role == role) {
+        let report = status.report();
+        let labels = vec![(role.as_str(), status.name.replace(['"', '\\', '\n'], "_"))];
+        events
+            .get_or_create(&labels)
+            .inc_by(report.events_processed);
+        errors.get_or_create(&labels).inc_by(report.errors_count);
+        dead_letters
+            .get_or_create(&labels)
+            .inc_by(report.dead_letters.unwrap_or(0));
+        running
+            .get_or_create(&labels)
+            .set((report.status == State::Running).into());
+        if let Some(value) = report.lag.or(report.retained_wal_bytes) {
+            backlog.get_or_create(&labels).set(value);
+        }
+        for state in State::ALL {
+            let mut labels = labels.clone();
+            labels.push(("state", <&str>::from(state).to_owned()));
+            states
+                .get_or_create(&labels)
+                .set((report.status == state).into());
+        }
+    }
+    registry.register("events", "Records delivered", events);
+    registry.register("errors", "Errors", errors);
+    registry.register("running", "Whether the connector is running", running);
+    registry.register("state", "1 for the current state", states);
+    if role == Role::Source {
+        registry.register(
+            "retained_wal_bytes",
+            "WAL that the slot holds back",
+            backlog,
+        );
+    } else {
+        registry.register("lag", "Records after the committed offsets", backlog);
+        registry.register(
+            "dead_letters",
+            "Records sent to the dead-letter topic",
+            dead_letters,
+        );
+    }
+}

@@ -1,0 +1,66 @@
+//! Removes secrets from error messages, because servers and libraries quote what they were given.
+
+use serde_json::Value;
+
+/// Settings whose name ends like this are secret, with everything below them.
+const SECRET_SUFFIXES: [&str; 6] = ["password", "token", "key", "key_id", "secret", "headers"];
+/// Replacing shorter values would garble messages, and so reveal the value.
+const MIN_SECRET_BYTES: usize = 4;
+const MAX_MESSAGE_CHARS: usize = 1000;
+
+pub(crate) struct Redactor {
+    secrets: Vec<String>,
+}
+
+impl Redactor {
+    /// Finds the secrets in the entry of a connector.
+    pub(crate) fn new(entry: &Value) -> Self {
+        let mut secrets = Vec::new();
+        collect(entry, false, &mut secrets);
+        // One secret may contain another.
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Self { secrets }
+    }
+
+    /// The error and its causes on one line.
+    pub(crate) fn message(&self, error: &anyhow::Error) -> String {
+        let mut message = error.to_string();
+        for cause in error.chain().skip(1).map(ToString::to_string) {
+            if !message.contains(&cause) {
+                message.extend([": ", &cause]);
+            }
+        }
+        for secret in &self.secrets {
+            message = message.replace(secret, "[redacted]");
+        }
+        let words: Vec<_> = message
+            .split_whitespace()
+            .map(without_login_and_query)
+            .collect();
+        words.join(" ").chars().take(MAX_MESSAGE_CHARS).collect()
+    }
+}
+
+fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
+    match value {
+        Value::String(text) if is_secret && text.len() >= MIN_SECRET_BYTES => {
+            secrets.push(text.clone());
+        }
+        Value::Object(settings) => {
+            for (name, value) in settings {
+                let matches = SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+                collect(value, is_secret || matches, secrets);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn without_login_and_query(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else {
+        return word.to_owned();
+    };
+    let rest = rest.split_once('?').map_or(rest, |(before, _)| before);
+    let rest = rest.rsplit_once('@').map_or(rest, |(_, after)| after);
+    format!("{scheme}://{rest}")
+}

@@ -1,0 +1,55 @@
+//! What a kind of sink implements.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use async_trait::async_trait;
+use rivven_protocol::MessageData;
+
+use crate::broker::Partition;
+
+/// Consecutive records of one partition.
+pub(crate) struct Batch {
+    pub(crate) partition: Partition,
+    pub(crate) records: Vec<MessageData>,
+    /// The offset to commit when they are delivered.
+    pub(crate) next: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Batching {
+    pub(crate) records: u64,
+    /// A batch ends with the page of records that reaches this size.
+    pub(crate) bytes: u64,
+    /// How long records wait for a batch to fill.
+    pub(crate) wait: Duration,
+    /// How many batches are written at a time. More than one gives up their order.
+    pub(crate) concurrency: usize,
+}
+
+impl Batching {
+    pub(crate) fn ordered(records: u64, wait: Duration) -> Self {
+        Self {
+            records,
+            bytes: 1 << 20,
+            wait,
+            concurrency: 1,
+        }
+    }
+}
+
+/// A record that the destination will never accept.
+pub(crate) struct Rejection {
+    pub(crate) record: MessageData,
+    pub(crate) reason: String,
+}
+
+#[async_trait]
+pub(crate) trait Destination: Send + Sync {
+    fn batching(&self) -> Batching;
+
+    /// Returns when the destination has every record but the rejected ones, which are in order.
+    /// After an error, the batch is written again.
+    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>>;
+}

@@ -1,0 +1,45 @@
+//! Connectors that read from topics.
+
+mod destination;
+mod elasticsearch;
+mod entry;
+mod envelope;
+mod formats;
+mod http;
+mod objects;
+mod rate;
+mod reader;
+mod runner;
+mod stdout;
+mod stores;
+mod subscription;
+
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use serde_json::Value;
+
+use self::destination::Destination;
+use self::entry::Entry;
+use self::objects::Objects;
+use self::stores::Provider;
+use crate::config::parse;
+use crate::connector::Connector;
+
+pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
+    let entry: Entry = parse(entry)?;
+    entry.check()?;
+    let config = &entry.config;
+    let destination: Arc<dyn Destination> = match entry.connector.as_str() {
+        "s3" => Arc::new(Objects::new(Provider::S3, parse(config)?)?),
+        "gcs" => Arc::new(Objects::new(Provider::Gcs, parse(config)?)?),
+        "azure" | "azure-blob" => Arc::new(Objects::new(Provider::Azure, parse(config)?)?),
+        "http" | "http-webhook" => Arc::new(http::Webhook::new(parse(config)?)?),
+        "elasticsearch" => Arc::new(elasticsearch::Elasticsearch::new(parse(config)?)?),
+        "stdout" => Arc::new(parse::<stdout::Stdout>(config)?.checked()?),
+        other => {
+            bail!("there is no sink {other:?}: use s3, gcs, azure, http, elasticsearch or stdout")
+        }
+    };
+    Ok(Box::new(runner::Sink { entry, destination }))
+}

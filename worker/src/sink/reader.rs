@@ -1,0 +1,216 @@
+//! Reads batches from the partitions of a sink in turn. Records wait in the broker until a batch is
+//! due, so memory does not grow with the number of partitions.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+
+use super::destination::{Batch, Batching};
+use super::entry::{Entry, StartOffset};
+use super::rate::Limiter;
+use super::subscription;
+use crate::broker::{Broker, Partition};
+use crate::connector::Context;
+use crate::status::State;
+
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Keeps idle polling far below the broker's limit on requests.
+const POLL_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+const PAGE: usize = 1000;
+/// The most unreadable offsets to step over before other partitions get their turn.
+const MAX_GAP_STEPS: u32 = 500;
+
+struct Cursor {
+    partition: Partition,
+    next: u64,
+    /// Since when there are unread records.
+    waiting_since: Option<Instant>,
+}
+
+pub(crate) struct Reader<'a> {
+    context: &'a Context,
+    entry: &'a Entry,
+    batching: Batching,
+    limiter: Limiter,
+    broker: Broker,
+    cursors: VecDeque<Cursor>,
+    discovered: Option<Instant>,
+    has_found_records: bool,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(context: &'a Context, entry: &'a Entry, mut batching: Batching) -> Self {
+        let limiter = Limiter::new(entry.rate_limit);
+        batching.records = batching.records.clamp(1, limiter.burst());
+        Self {
+            context,
+            entry,
+            batching,
+            limiter,
+            broker: Broker::new(context),
+            cursors: VecDeque::new(),
+            discovered: None,
+            has_found_records: false,
+        }
+    }
+
+    /// Waits for the next batch. The reader must be dropped after an error or a cancellation.
+    pub(crate) async fn next(&mut self) -> Result<Batch> {
+        loop {
+            if self
+                .discovered
+                .is_none_or(|time| time.elapsed() > DISCOVERY_INTERVAL)
+            {
+                self.discover().await?;
+            }
+            for _ in 0..self.cursors.len() {
+                let Some(mut cursor) = self.cursors.pop_front() else {
+                    break;
+                };
+                let batch = self.poll(&mut cursor).await?;
+                self.cursors.push_back(cursor);
+                if let Some(batch) = batch {
+                    let wait = self.limiter.reserve(batch.records.len());
+                    if !wait.is_zero() {
+                        tokio::time::sleep(wait).await;
+                    }
+                    return Ok(batch);
+                }
+            }
+            // After an error, a sink that has records to write recovers only by writing them.
+            let status = &self.context.status;
+            if !self.cursors.is_empty()
+                && (!self.has_found_records || status.report().status == State::Starting)
+            {
+                status.set(State::Running);
+            }
+            tokio::time::sleep(
+                POLL_INTERVAL + POLL_INTERVAL_PER_PARTITION * self.cursors.len().try_into()?,
+            )
+            .await;
+        }
+    }
+
+    async fn discover(&mut self) -> Result<()> {
+        let mut found: HashSet<_> = subscription::partitions(&mut self.broker, self.entry)
+            .await?
+            .into_iter()
+            .collect();
+        if self.discovered.is_none() {
+            for topic in self
+                .entry
+                .topics
+                .iter()
+                .filter(|topic| !topic.contains('*'))
+            {
+                if !found.iter().any(|partition| partition.topic == *topic) {
+                    tracing::warn!(
+                        "sink {} waits for the topic {topic} to be created",
+                        self.context.status.name
+                    );
+                }
+            }
+        }
+        self.cursors
+            .retain(|cursor| found.remove(&cursor.partition));
+        let start = match self.entry.start_offset {
+            // Everything in a partition that appears now was written after the sink started.
+            StartOffset::Latest if self.discovered.is_some() => StartOffset::Earliest,
+            start => start,
+        };
+        let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
+        for (partition, next) in subscription::offsets(&mut self.broker, group, new, start).await? {
+            self.cursors.push_back(Cursor {
+                partition,
+                next,
+                waiting_since: None,
+            });
+        }
+        self.discovered = Some(Instant::now());
+        Ok(())
+    }
+
+    async fn poll(&mut self, cursor: &mut Cursor) -> Result<Option<Batch>> {
+        let bounds = self.broker.bounds(&cursor.partition).await?;
+        if !(bounds.start..=bounds.end).contains(&cursor.next) {
+            self.context.status.error(&anyhow!(
+                "offset {} is no longer in {}, so the sink continues at {}: check the topic's retention, and whether it was restored",
+                cursor.next, cursor.partition, bounds.start
+            ));
+            cursor.next = bounds.start;
+        }
+        if cursor.next == bounds.end {
+            return Ok(None);
+        }
+        self.has_found_records = true;
+        let waited = cursor
+            .waiting_since
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        if bounds.end - cursor.next < self.batching.records && waited < self.batching.wait {
+            return Ok(None);
+        }
+        let batch = self.read(cursor, bounds.end).await?;
+        cursor.next = batch.next;
+        if cursor.next >= bounds.end {
+            cursor.waiting_since = None;
+        }
+        Ok(Some(batch))
+    }
+
+    async fn read(&mut self, cursor: &Cursor, end: u64) -> Result<Batch> {
+        let partition = cursor.partition.clone();
+        let limit = usize::try_from(self.batching.records)?;
+        let (mut records, mut next, mut bytes, mut steps) = (Vec::new(), cursor.next, 0, 0);
+        while next < end
+            && records.len() < limit
+            && bytes < self.batching.bytes
+            && steps < MAX_GAP_STEPS
+        {
+            let (start, count) = (next, PAGE.min(limit - records.len()));
+            for record in self.broker.consume(&partition, start, count).await? {
+                // After a kill, a broker may repeat records with offset 0.
+                if record.offset >= next {
+                    next = record.offset + 1;
+                    bytes += size(&record) as u64;
+                    records.push(record);
+                }
+            }
+            if next == start {
+                if !self.is_gap(&partition, next).await? {
+                    break;
+                }
+                (next, steps) = (next + 1, steps + 1);
+            }
+        }
+        Ok(Batch {
+            partition,
+            records,
+            next,
+        })
+    }
+
+    /// The broker returns nothing at a transaction marker and at the compacted end of a segment.
+    /// It also does so if it was killed while writing this offset, which it will then assign again.
+    /// So the offset is skipped only if it is still assigned, and still unreadable after that.
+    async fn is_gap(&mut self, partition: &Partition, offset: u64) -> Result<bool> {
+        // Stays below the broker's limit on requests.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        Ok(offset < self.broker.bounds(partition).await?.end
+            && self.broker.consume(partition, offset, 1).await?.is_empty())
+    }
+}
+
+fn size(record: &rivven_protocol::MessageData) -> usize {
+    let headers: usize = record
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    size_of_val(record)
+        + record.key.as_ref().map_or(0, bytes::Bytes::len)
+        + record.value.len()
+        + headers
+}

@@ -1,0 +1,123 @@
+//! Moves batches to a destination, and commits each when the destination has it.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use async_trait::async_trait;
+use futures::FutureExt;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use rivven_protocol::BatchRecord;
+
+use super::destination::{Batch, Destination, Rejection};
+use super::entry::Entry;
+use super::reader::Reader;
+use super::subscription;
+use crate::broker::{Broker, Partition};
+use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+use crate::error::permanent;
+use crate::status::State;
+
+pub(crate) struct Sink {
+    pub(crate) entry: Entry,
+    pub(crate) destination: Arc<dyn Destination>,
+}
+
+#[async_trait]
+impl Connector for Sink {
+    async fn run(&self, context: &Context) -> Result<()> {
+        let batching = self.destination.batching();
+        let reader = Reader::new(context, &self.entry, batching);
+        let batches = stream::try_unfold(reader, |mut reader| async move {
+            anyhow::Ok(Some((reader.next().await?, reader)))
+        });
+        // Results come in the order of reading, so no commit passes a batch that is still in flight.
+        let mut written = batches
+            .take_until(context.stop.cancelled())
+            .map_ok(|batch| write(self.destination.clone(), Arc::new(batch)))
+            .try_buffered(batching.concurrency)
+            .boxed();
+        let mut broker = Broker::new(context);
+        while let Some((batch, rejections)) = written.try_next().await? {
+            let delivered = batch.records.len() - rejections.len();
+            for rejection in rejections {
+                self.reject(context, &mut broker, &batch.partition, rejection)
+                    .await?;
+            }
+            broker
+                .commit(&self.entry.consumer_group, &batch.partition, batch.next)
+                .await?;
+            context.status.add_records(delivered);
+            context.status.set(State::Running);
+            tracing::debug!(
+                "sink {} committed offset {} of {}",
+                context.status.name,
+                batch.next,
+                batch.partition
+            );
+        }
+        Ok(())
+    }
+
+    async fn monitor(&self, context: &Context) -> Result<()> {
+        let mut broker = Broker::without_retries(context);
+        loop {
+            let lag = subscription::lag(&mut broker, &self.entry).await?;
+            context.status.lock().lag = Some(lag);
+            tokio::time::sleep(MONITOR_INTERVAL).await;
+        }
+    }
+}
+
+/// Writes in a task of its own, so that reading goes on meanwhile.
+async fn write(
+    destination: Arc<dyn Destination>,
+    batch: Arc<Batch>,
+) -> Result<(Arc<Batch>, Vec<Rejection>)> {
+    if batch.records.is_empty() {
+        return Ok((batch, Vec::new()));
+    }
+    // Dropping the handle cancels the write, so that it cannot overtake its own retry.
+    let (task, handle) =
+        async move { Ok((batch.clone(), destination.write(batch).await?)) }.remote_handle();
+    tokio::spawn(task);
+    handle.await
+}
+
+impl Sink {
+    async fn reject(
+        &self,
+        context: &Context,
+        broker: &mut Broker,
+        partition: &Partition,
+        rejection: Rejection,
+    ) -> Result<()> {
+        let Rejection { record, reason } = rejection;
+        let problem = format!(
+            "offset {} of {partition} was rejected ({reason})",
+            record.offset
+        );
+        let Some(topic) = self.entry.dead_letter_topic.clone() else {
+            broker
+                .commit(&self.entry.consumer_group, partition, record.offset)
+                .await?;
+            return Err(permanent!(
+                "{problem}: make the receiver accept it and restart the worker, or set a dead-letter topic"
+            ));
+        };
+        tracing::warn!(
+            "sink {}: {problem} and goes to {topic}",
+            context.status.name
+        );
+        let index = partition.index % broker.ensure_topic(&topic, 1).await?;
+        // Unchanged, so that it fits into a request and can be replayed.
+        let record = BatchRecord {
+            key: record.key,
+            value: record.value,
+        };
+        broker
+            .publish(&Partition { topic, index }, vec![record])
+            .await?;
+        *context.status.lock().dead_letters.get_or_insert(0) += 1;
+        Ok(())
+    }
+}

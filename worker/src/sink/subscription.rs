@@ -1,0 +1,81 @@
+//! Finds the partitions of a sink, and the offset at which each starts.
+
+use std::collections::HashSet;
+
+use anyhow::Result;
+
+use super::entry::{Entry, StartOffset};
+use crate::broker::{Broker, Partition};
+
+/// The released broker writes offsets to disk only with every fiftieth commit.
+const COMMITS_PER_SYNC: usize = 50;
+
+pub(crate) async fn partitions(broker: &mut Broker, entry: &Entry) -> Result<Vec<Partition>> {
+    let mut partitions = Vec::new();
+    for topic in broker.topics().await? {
+        if entry.reads(&topic) {
+            let count = broker.partitions(&topic).await?.unwrap_or(0);
+            partitions.extend((0..count).map(|index| Partition {
+                topic: topic.clone(),
+                index,
+            }));
+        }
+    }
+    Ok(partitions)
+}
+
+/// The committed offsets. Where there is none, the one for `start` is committed first.
+pub(crate) async fn offsets(
+    broker: &mut Broker,
+    group: &str,
+    partitions: Vec<Partition>,
+    start: StartOffset,
+) -> Result<Vec<(Partition, u64)>> {
+    let (mut offsets, mut uncommitted) = (Vec::new(), Vec::new());
+    for partition in partitions {
+        match broker.committed(group, &partition).await? {
+            Some(offset) => offsets.push((partition, offset)),
+            None => uncommitted.push(partition),
+        }
+    }
+    let started: HashSet<_> = offsets
+        .iter()
+        .map(|(partition, _)| partition.topic.clone())
+        .collect();
+    for partition in uncommitted {
+        let bounds = broker.bounds(&partition).await?;
+        let offset = match start {
+            StartOffset::Timestamp(time) => broker
+                .offset_at(&partition, time.timestamp_millis())
+                .await?
+                .unwrap_or(bounds.end)
+                .max(bounds.start),
+            StartOffset::Latest if !started.contains(&partition.topic) => bounds.end,
+            // A partition that was added after the group started holds only newer records.
+            StartOffset::Latest | StartOffset::Earliest => bounds.start,
+        };
+        broker.commit(group, &partition, offset).await?;
+        offsets.push((partition, offset));
+    }
+    // If a killed broker forgot the first offsets, `latest` would skip to a later end.
+    if let Some((partition, offset)) = offsets.last()
+        && *offset <= broker.bounds(partition).await?.end
+    {
+        for _ in 0..COMMITS_PER_SYNC {
+            broker.commit(group, partition, *offset).await?;
+        }
+    }
+    Ok(offsets)
+}
+
+pub(crate) async fn lag(broker: &mut Broker, entry: &Entry) -> Result<u64> {
+    let mut lag = 0;
+    for partition in partitions(broker, entry).await? {
+        let committed = broker.committed(&entry.consumer_group, &partition).await?;
+        let bounds = broker.bounds(&partition).await?;
+        lag += bounds
+            .end
+            .saturating_sub(committed.unwrap_or(0).max(bounds.start));
+    }
+    Ok(lag)
+}

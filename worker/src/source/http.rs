@@ -1,0 +1,84 @@
+//! The source `http`: polls a URL and publishes each response body as it is.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use async_trait::async_trait;
+use reqwest::{Client, Url};
+use rivven_protocol::BatchRecord;
+use serde::Deserialize;
+
+use super::publisher::{MAX_RECORD_BYTES, Publisher, Route, Target};
+use crate::config::number;
+use crate::connector::{Connector, Context};
+use crate::http::{self, Auth, Headers};
+use crate::status::State;
+use crate::tls::Tls;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Config {
+    url: String,
+    #[serde(default = "number::<5000>")]
+    poll_interval_ms: u64,
+    #[serde(default = "number::<30>")]
+    timeout_secs: u64,
+    #[serde(default)]
+    headers: Headers,
+    auth: Option<Auth>,
+    #[serde(default)]
+    tls: Tls,
+}
+
+pub(crate) struct Poller {
+    target: Target,
+    client: Client,
+    url: Url,
+    interval: Duration,
+}
+
+impl Poller {
+    pub(crate) fn new(target: Target, config: &Config) -> Result<Self> {
+        Ok(Self {
+            target,
+            client: http::client(
+                &config.headers,
+                config.auth.as_ref(),
+                &config.tls,
+                config.timeout_secs,
+            )?,
+            url: http::url(&config.url)?,
+            interval: Duration::from_millis(config.poll_interval_ms),
+        })
+    }
+}
+
+#[async_trait]
+impl Connector for Poller {
+    async fn run(&self, context: &Context) -> Result<()> {
+        let mut publisher = Publisher::open(context, &self.target).await?;
+        loop {
+            let response = http::send(self.client.get(self.url.clone())).await?;
+            let status = response.status();
+            ensure!(
+                status.is_success(),
+                "the server answered {status}: check url, auth and the server"
+            );
+            let body = http::body(response, MAX_RECORD_BYTES).await?;
+            if !body.is_empty() {
+                let record = BatchRecord {
+                    key: None,
+                    value: body.into(),
+                };
+                publisher
+                    .push(&self.target.topic, Route::Hash(0), record)
+                    .await?;
+                publisher.flush().await?;
+            }
+            context.status.set(State::Running);
+            if !context.pause(self.interval).await {
+                return Ok(());
+            }
+        }
+    }
+}

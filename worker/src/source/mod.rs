@@ -1,0 +1,54 @@
+//! Connectors that write to topics.
+
+mod checkpoint;
+mod datagen;
+mod event;
+mod http;
+mod mysql;
+mod postgres;
+mod publisher;
+mod selection;
+mod table;
+
+use anyhow::{Result, bail};
+use serde::Deserialize;
+use serde_json::Value;
+
+use self::publisher::{Target, TopicConfig};
+use crate::broker::check_topic_name;
+use crate::config::parse;
+use crate::connector::Connector;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    connector: String,
+    topic: String,
+    #[serde(default)]
+    topic_config: TopicConfig,
+    #[serde(default)]
+    config: Value,
+}
+
+pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
+    let Entry {
+        connector,
+        topic,
+        topic_config,
+        config,
+    } = parse(entry)?;
+    check_topic_name(&topic)?;
+    let target = Target {
+        topic,
+        config: topic_config,
+    };
+    Ok(match connector.as_str() {
+        "postgres-cdc" => Box::new(postgres::Postgres::new(target, parse(&config)?)?),
+        "mysql-cdc" => Box::new(mysql::Mysql::new(target, parse(&config)?)?),
+        "datagen" => Box::new(datagen::Datagen::new(target, parse(&config)?)),
+        "http" => Box::new(http::Poller::new(target, &parse(&config)?)?),
+        other => {
+            bail!("there is no source {other:?}: use postgres-cdc, mysql-cdc, http or datagen")
+        }
+    })
+}

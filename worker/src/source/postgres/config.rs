@@ -1,0 +1,53 @@
+//! The settings of `postgres-cdc`.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::config::{number, yes};
+use crate::source::selection::Snapshot;
+use crate::tls::Tls;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Config {
+    pub(crate) host: String,
+    pub(crate) port: Option<u16>,
+    pub(crate) database: String,
+    pub(crate) user: String,
+    #[serde(default)]
+    pub(crate) password: String,
+    #[serde(default)]
+    pub(crate) tls: Tls,
+    #[serde(default = "number::<10>")]
+    pub(crate) connect_timeout_secs: u64,
+    #[serde(default = "default_slot")]
+    pub(crate) slot_name: String,
+    #[serde(default = "default_publication")]
+    pub(crate) publication_name: String,
+    #[serde(default = "yes")]
+    pub(crate) auto_create_slot: bool,
+    #[serde(default = "yes")]
+    pub(crate) auto_create_publication: bool,
+    #[serde(default)]
+    pub(crate) schemas: Vec<String>,
+    #[serde(default)]
+    pub(crate) tables: Vec<Value>,
+    pub(crate) topic_routing: Option<String>,
+    #[serde(default)]
+    pub(crate) snapshot: Snapshot,
+}
+
+impl Config {
+    /// `schemas` selects tables only where `tables` does not.
+    pub(crate) fn includes_schema(&self, schema: &String) -> bool {
+        !self.tables.is_empty() || self.schemas.is_empty() || self.schemas.contains(schema)
+    }
+}
+
+fn default_slot() -> String {
+    "rivven_slot".to_owned()
+}
+
+fn default_publication() -> String {
+    "rivven_pub".to_owned()
+}

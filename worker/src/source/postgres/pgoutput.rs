@@ -1,0 +1,171 @@
+//! The messages of logical replication, protocol version 1.
+
+use anyhow::{Context, Result, bail};
+use bytes::{Buf, BufMut};
+use chrono::{DateTime, Utc};
+
+use crate::source::table::{Cell, Change, Row};
+
+/// PostgreSQL counts time from the year 2000.
+const EPOCH_MICROS: i64 = 946_684_800_000_000;
+
+/// A position in the WAL.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Lsn(pub(crate) u64);
+
+impl Lsn {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (high, low) = text.split_once('/')?;
+        let hex = |digits| u64::from_str_radix(digits, 16).ok();
+        Some(Self(hex(high)? << 32 | hex(low)?))
+    }
+}
+
+/// Padded, so that the texts sort like the positions.
+impl std::fmt::Display for Lsn {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            formatter,
+            "{:08X}/{:08X}",
+            self.0 >> 32,
+            self.0 & 0xFFFF_FFFF
+        )
+    }
+}
+
+pub(crate) struct Relation {
+    pub(crate) oid: u32,
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    pub(crate) columns: Vec<String>,
+    /// Unknown with `REPLICA IDENTITY FULL`, which marks every column as part of the key.
+    pub(crate) key: Option<Vec<String>>,
+}
+
+pub(crate) enum Message<'a> {
+    Keepalive {
+        sent: Lsn,
+    },
+    Begin {
+        commit: Lsn,
+        time: DateTime<Utc>,
+        xid: u32,
+    },
+    Commit {
+        end: Lsn,
+    },
+    Relation(Relation),
+    Changes(Vec<(u32, Change<'a>)>),
+    /// The name of a type or of a replication origin.
+    Irrelevant,
+}
+
+/// Tells the server that it may forget everything before `confirmed`.
+pub(crate) fn status_update(confirmed: Lsn) -> Vec<u8> {
+    let mut message = vec![b'r'];
+    // Written, flushed and applied.
+    for _ in 0..3 {
+        message.put_u64(confirmed.0);
+    }
+    message.put_i64(Utc::now().timestamp_micros() - EPOCH_MICROS);
+    // Requests a keepalive, which carries the server's position.
+    message.put_u8(1);
+    message
+}
+
+pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
+    let input = &mut input;
+    if input.try_get_u8()? == b'k' {
+        return Ok(Message::Keepalive {
+            sent: Lsn(input.try_get_u64()?),
+        });
+    }
+    // Two positions and the time of sending.
+    take(input, 24)?;
+    Ok(match input.try_get_u8()? {
+        b'B' => Message::Begin {
+            commit: Lsn(input.try_get_u64()?),
+            time: DateTime::from_timestamp_micros(
+                input.try_get_i64()?.saturating_add(EPOCH_MICROS),
+            )
+            .context("invalid time")?,
+            xid: input.try_get_u32()?,
+        },
+        b'C' => {
+            // Flags and the start of the commit record.
+            take(input, 9)?;
+            Message::Commit {
+                end: Lsn(input.try_get_u64()?),
+            }
+        }
+        b'R' => Message::Relation(relation(input)?),
+        tag @ (b'I' | b'U' | b'D') => {
+            let (oid, first) = (input.try_get_u32()?, row(input)?);
+            let change = match tag {
+                b'I' => Change::Insert(first),
+                b'D' => Change::Delete(first),
+                _ if input.is_empty() => Change::Update(None, first),
+                _ => Change::Update(Some(first), row(input)?),
+            };
+            Message::Changes(vec![(oid, change)])
+        }
+        b'T' => {
+            let (count, _options) = (input.try_get_u32()?, input.try_get_u8()?);
+            let changes = (0..count).map(|_| Ok((input.try_get_u32()?, Change::Truncate)));
+            Message::Changes(changes.collect::<Result<_>>()?)
+        }
+        b'Y' | b'O' => Message::Irrelevant,
+        tag => bail!("unknown message type {tag}"),
+    })
+}
+
+fn relation(input: &mut &[u8]) -> Result<Relation> {
+    let (oid, schema, name) = (input.try_get_u32()?, string(input)?, string(input)?);
+    let identity = input.try_get_u8()?;
+    let (mut columns, mut key) = (Vec::new(), Vec::new());
+    for _ in 0..input.try_get_u16()? {
+        let (flags, column) = (input.try_get_u8()?, string(input)?);
+        // The type and its modifier.
+        take(input, 8)?;
+        if flags & 1 == 1 {
+            key.push(column.clone());
+        }
+        columns.push(column);
+    }
+    Ok(Relation {
+        oid,
+        schema,
+        name,
+        columns,
+        key: (identity != b'f').then_some(key),
+    })
+}
+
+fn row<'a>(input: &mut &'a [u8]) -> Result<Row<'a>> {
+    let key_only = input.try_get_u8()? == b'K';
+    let count = input.try_get_u16()?;
+    let cell = |_| match input.try_get_u8()? {
+        // Beside a key, NULL stands for a value that was not logged.
+        b'n' if key_only => Ok(Cell::Absent),
+        b'n' => Ok(Cell::Null),
+        b'u' => Ok(Cell::Absent),
+        b't' => {
+            let length = input.try_get_u32()? as usize;
+            Ok(Cell::Text(str::from_utf8(take(input, length)?)?.into()))
+        }
+        tag => bail!("unknown value type {tag}"),
+    };
+    (0..count).map(cell).collect()
+}
+
+fn string(input: &mut &[u8]) -> Result<String> {
+    let text = std::ffi::CStr::from_bytes_until_nul(input)?
+        .to_str()?
+        .to_owned();
+    take(input, text.len() + 1)?;
+    Ok(text)
+}
+
+fn take<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
+    input.split_off(..length).context("truncated message")
+}

@@ -1,0 +1,170 @@
+//! The settings that select tables, columns and existing rows, for both databases.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::broker::{check_topic_name, is_name_character};
+use crate::config::parse;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Snapshot {
+    pub(crate) mode: SnapshotMode,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum SnapshotMode {
+    #[default]
+    Initial,
+    Always,
+    Never,
+    WhenNeeded,
+    InitialOnly,
+}
+
+impl SnapshotMode {
+    /// Whether a new snapshot may replace changes that the database no longer has.
+    pub(crate) fn may_start_over(self) -> bool {
+        matches!(self, Self::Always | Self::WhenNeeded)
+    }
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Rule {
+    pub(crate) schema: String,
+    pub(crate) table: String,
+    topic: Option<String>,
+    columns: Vec<String>,
+    exclude_columns: Vec<String>,
+    column_masks: BTreeMap<String, String>,
+}
+
+#[derive(PartialEq)]
+pub(crate) enum Visibility {
+    Visible,
+    Masked(String),
+    Excluded,
+}
+
+impl Rule {
+    pub(crate) fn name(&self) -> String {
+        format!("{}.{}", self.schema, self.table)
+    }
+
+    pub(crate) fn is_for(&self, schema: &str, table: &str) -> bool {
+        self.schema == schema && self.table == table
+    }
+
+    pub(crate) fn visibility(&self, column: &String) -> Visibility {
+        let listed = self.columns.is_empty() || self.columns.contains(column);
+        if !listed || self.exclude_columns.contains(column) {
+            return Visibility::Excluded;
+        }
+        self.column_masks
+            .get(column)
+            .cloned()
+            .map_or(Visibility::Visible, Visibility::Masked)
+    }
+
+    /// A mask with a misspelled name would publish the column that it was meant to hide.
+    pub(crate) fn check_columns(&self, existing: &[String]) -> Result<()> {
+        let mut named = self
+            .columns
+            .iter()
+            .chain(&self.exclude_columns)
+            .chain(self.column_masks.keys());
+        if let Some(missing) = named.find(|column| !existing.contains(column)) {
+            bail!(
+                "{} has no column {missing:?}: correct its columns, exclude_columns or column_masks",
+                self.name()
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Parses a list of `schema.table` texts and rules.
+pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Result<Vec<Rule>> {
+    let mut rules: Vec<Rule> = Vec::new();
+    for entry in entries {
+        let mut rule = if let Some(name) = entry.as_str() {
+            let (schema, table) = name.split_once('.').unwrap_or(("", name));
+            Rule {
+                schema: schema.to_owned(),
+                table: table.to_owned(),
+                ..Rule::default()
+            }
+        } else {
+            parse(entry).context("in the list of tables")?
+        };
+        ensure!(
+            !rule.table.is_empty() && !rule.name().contains('*'),
+            "a table has no name, or a pattern: give its exact name"
+        );
+        if rule.schema.is_empty() {
+            rule.schema = default_schema
+                .with_context(|| format!("the table {} has no schema: add one", rule.table))?
+                .into();
+        }
+        ensure!(
+            !rules
+                .iter()
+                .any(|other| other.is_for(&rule.schema, &rule.table)),
+            "{} is listed twice: merge the entries",
+            rule.name()
+        );
+        rule.topic.as_deref().map_or(Ok(()), check_topic_name)?;
+        rules.push(rule);
+    }
+    Ok(rules)
+}
+
+pub(crate) struct Selection {
+    /// Empty selects every table.
+    pub(crate) rules: Vec<Rule>,
+    topic_pattern: String,
+}
+
+impl Selection {
+    pub(crate) fn new(rules: Vec<Rule>, topic_pattern: &str) -> Result<Self> {
+        check_topic_name(&fill(topic_pattern, ["x"; 3]))
+            .context("topic_routing takes the placeholders {database}, {schema} and {table}")?;
+        Ok(Self {
+            rules,
+            topic_pattern: topic_pattern.to_owned(),
+        })
+    }
+
+    pub(crate) fn rule(&self, schema: &str, table: &str) -> Option<Rule> {
+        if self.rules.is_empty() {
+            return Some(Rule {
+                schema: schema.to_owned(),
+                table: table.to_owned(),
+                ..Rule::default()
+            });
+        }
+        self.rules
+            .iter()
+            .find(|rule| rule.is_for(schema, table))
+            .cloned()
+    }
+
+    pub(crate) fn topic(&self, database: &str, rule: &Rule) -> String {
+        rule.topic
+            .clone()
+            .unwrap_or_else(|| fill(&self.topic_pattern, [database, &rule.schema, &rule.table]))
+    }
+}
+
+fn fill(pattern: &str, names: [&str; 3]) -> String {
+    let [database, schema, table] = names.map(|name| name.replace(|c| !is_name_character(c), "_"));
+    pattern
+        .replace("{database}", &database)
+        .replace("{schema}", &schema)
+        .replace("{table}", &table)
+}

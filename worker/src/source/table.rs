@@ -1,0 +1,230 @@
+//! Turns the changes of a table into records. Every row passes here, and so do the masks.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use rivven_protocol::BatchRecord;
+use serde::Serialize;
+
+use super::event::{Event, Origin};
+use super::publisher::{MAX_RECORD_BYTES, Publisher, Route};
+use super::selection::{Rule, Visibility};
+use crate::error::permanent;
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Cell<'a> {
+    Null,
+    Text(Cow<'a, str>),
+    /// The database did not send the value.
+    Absent,
+}
+
+impl Cell<'_> {
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Null | Self::Absent => None,
+        }
+    }
+}
+
+pub(crate) type Row<'a> = Vec<Cell<'a>>;
+
+pub(crate) enum Change<'a> {
+    Insert(Row<'a>),
+    Update(Option<Row<'a>>, Row<'a>),
+    Delete(Row<'a>),
+    Truncate,
+}
+
+type Fields<'a> = BTreeMap<&'a str, Option<&'a str>>;
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Data<'a> {
+    Row(Fields<'a>),
+    Update {
+        before: Option<Fields<'a>>,
+        after: Fields<'a>,
+    },
+}
+
+#[derive(Serialize)]
+struct Metadata<'a> {
+    #[serde(flatten)]
+    origin: &'a Origin,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchanged: Vec<&'a str>,
+}
+
+struct Column {
+    name: String,
+    visibility: Visibility,
+    is_key: bool,
+}
+
+pub(crate) struct Table {
+    name: String,
+    topic: String,
+    columns: Vec<Column>,
+}
+
+impl Table {
+    /// `checked` are the columns against which the rule was checked when the source started.
+    pub(crate) fn new(
+        rule: &Rule,
+        topic: String,
+        columns: &[String],
+        key: &[String],
+        checked: &[String],
+    ) -> Result<Self> {
+        // An unknown column may be a masked one that was renamed.
+        if columns.iter().any(|column| !checked.contains(column)) {
+            rule.check_columns(columns)
+                .map_err(|error| permanent!("{error}"))?;
+        }
+        let column = |name: &String| Column {
+            name: name.clone(),
+            visibility: rule.visibility(name),
+            is_key: key.contains(name),
+        };
+        Ok(Self {
+            name: rule.name(),
+            topic,
+            columns: columns.iter().map(column).collect(),
+        })
+    }
+
+    /// Whether the column at this index has any effect on records.
+    pub(crate) fn needs(&self, index: usize) -> bool {
+        self.columns
+            .get(index)
+            .is_some_and(|column| column.is_key || column.visibility != Visibility::Excluded)
+    }
+
+    pub(crate) async fn publish(
+        &self,
+        mut change: Change<'_>,
+        origin: &mut Origin,
+        publisher: &mut Publisher,
+    ) -> Result<()> {
+        if let Change::Update(Some(before), after) = &mut change {
+            for (old, new) in before.iter().zip(after.iter_mut()) {
+                if *new == Cell::Absent {
+                    new.clone_from(old);
+                }
+            }
+            // The new key may belong to another partition, and the old one must see its row end.
+            if self.key(before) != self.key(after) {
+                self.push(&Change::Delete(std::mem::take(before)), origin, publisher)
+                    .await?;
+                change = Change::Insert(std::mem::take(after));
+            }
+        }
+        self.push(&change, origin, publisher).await
+    }
+
+    async fn push(
+        &self,
+        change: &Change<'_>,
+        origin: &mut Origin,
+        publisher: &mut Publisher,
+    ) -> Result<()> {
+        let (route, record) = self.encode(change, origin)?;
+        origin.sequence += 1;
+        publisher.push(&self.topic, route, record).await
+    }
+
+    fn encode(&self, change: &Change<'_>, origin: &Origin) -> Result<(Route, BatchRecord)> {
+        let (kind, row, data) = match change {
+            Change::Insert(row) => ("insert", Some(row), Data::Row(self.fields(row)?)),
+            Change::Delete(row) => ("delete", Some(row), Data::Row(self.fields(row)?)),
+            Change::Update(before, row) => {
+                let before = before.as_ref().map(|row| self.fields(row)).transpose()?;
+                let after = self.fields(row)?;
+                ("update", Some(row), Data::Update { before, after })
+            }
+            Change::Truncate => ("truncate", None, Data::Row(Fields::new())),
+        };
+        let unchanged = match change {
+            Change::Insert(row) | Change::Update(_, row) => self.absent(row),
+            Change::Delete(_) | Change::Truncate => Vec::new(),
+        };
+        let event = Event {
+            kind,
+            stream: &self.name,
+            namespace: None,
+            timestamp: origin.timestamp,
+            data,
+            metadata: Metadata { origin, unchanged },
+        };
+        // The limit applies while writing, because escapes can make a value six times as long.
+        let mut value = bytes::BufMut::writer(bytes::BufMut::limit(Vec::new(), MAX_RECORD_BYTES));
+        serde_json::to_writer(&mut value, &event).map_err(|_| {
+            permanent!("a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns", self.name, origin.position)
+        })?;
+        let key = row
+            .map(|row| serde_json::to_vec(&(&self.name, self.key(row))))
+            .transpose()?;
+        let route = key.as_ref().map_or(Route::EveryPartition, |key| {
+            Route::Hash(crc32fast::hash(key).into())
+        });
+        let key = key.filter(|_| self.has_visible_key()).map(Into::into);
+        Ok((
+            route,
+            BatchRecord {
+                key,
+                value: value.into_inner().into_inner().into(),
+            },
+        ))
+    }
+
+    fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>> {
+        ensure!(
+            row.len() == self.columns.len(),
+            permanent!(
+                "a row of {} lacks columns: make the database log full rows",
+                self.name
+            )
+        );
+        let fields = self.columns.iter().zip(row).filter_map(|(column, cell)| {
+            let value = match (&column.visibility, cell) {
+                (Visibility::Excluded, _) | (_, Cell::Absent) => return None,
+                (Visibility::Masked(mask), _) => Some(mask.as_str()),
+                (Visibility::Visible, cell) => cell.text(),
+            };
+            Some((column.name.as_str(), value))
+        });
+        Ok(fields.collect())
+    }
+
+    fn absent(&self, row: &Row<'_>) -> Vec<&str> {
+        self.columns
+            .iter()
+            .zip(row)
+            .filter(|(column, cell)| {
+                **cell == Cell::Absent && column.visibility != Visibility::Excluded
+            })
+            .map(|(column, _)| column.name.as_str())
+            .collect()
+    }
+
+    fn key<'a>(&self, row: &'a Row<'_>) -> Vec<Option<&'a str>> {
+        self.columns
+            .iter()
+            .zip(row)
+            .filter(|(column, _)| column.is_key)
+            .map(|(_, cell)| cell.text())
+            .collect()
+    }
+
+    fn has_visible_key(&self) -> bool {
+        let mut key = self
+            .columns
+            .iter()
+            .filter(|column| column.is_key)
+            .peekable();
+        key.peek().is_some() && key.all(|column| column.visibility == Visibility::Visible)
+    }
+}

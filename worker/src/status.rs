@@ -1,0 +1,142 @@
+//! The state and counters of one connector.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::Serialize;
+
+use crate::redact::Redactor;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Role {
+    Source,
+    Sink,
+}
+
+impl Role {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Sink => "sink",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Serialize)]
+#[serde(into = "&str")]
+pub(crate) enum State {
+    #[default]
+    Starting,
+    Running,
+    /// It had an error and is retrying.
+    Unhealthy,
+    /// It is not retried.
+    Failed,
+    Stopped,
+}
+
+impl State {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Starting,
+        Self::Running,
+        Self::Unhealthy,
+        Self::Failed,
+        Self::Stopped,
+    ];
+}
+
+impl From<State> for &str {
+    fn from(state: State) -> Self {
+        match state {
+            State::Starting => "starting",
+            State::Running => "running",
+            State::Unhealthy => "unhealthy",
+            State::Failed => "failed",
+            State::Stopped => "stopped",
+        }
+    }
+}
+
+/// A connector's entry in `/health`.
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct Report {
+    name: String,
+    pub(crate) status: State,
+    pub(crate) events_processed: u64,
+    pub(crate) errors_count: u64,
+    last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dead_letters: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retained_wal_bytes: Option<u64>,
+    /// Whether the last request reached the broker.
+    #[serde(skip)]
+    pub(crate) broker_connected: Option<bool>,
+}
+
+pub(crate) struct Status {
+    pub(crate) role: Role,
+    pub(crate) name: String,
+    redactor: Redactor,
+    report: Mutex<Report>,
+}
+
+impl Status {
+    pub(crate) fn new(role: Role, name: &str, redactor: Redactor) -> Self {
+        let report = Report {
+            name: name.to_owned(),
+            dead_letters: (role == Role::Sink).then_some(0),
+            ..Report::default()
+        };
+        Self {
+            role,
+            name: name.to_owned(),
+            redactor,
+            report: Mutex::new(report),
+        }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        let mut report = self.lock().clone();
+        if report.broker_connected == Some(false)
+            && matches!(report.status, State::Starting | State::Running)
+        {
+            report.status = State::Unhealthy;
+        }
+        report
+    }
+
+    pub(crate) fn set(&self, state: State) {
+        if std::mem::replace(&mut self.lock().status, state) != state {
+            tracing::info!(
+                "{} {} is {}",
+                self.role.as_str(),
+                self.name,
+                <&str>::from(state)
+            );
+        }
+    }
+
+    pub(crate) fn add_records(&self, count: usize) {
+        self.lock().events_processed += count as u64;
+    }
+
+    /// Logs and counts an error. All errors pass here, so that all are redacted.
+    pub(crate) fn error(&self, error: &anyhow::Error) {
+        let message = self.redactor.message(error);
+        tracing::error!("{} {}: {message}", self.role.as_str(), self.name);
+        let mut report = self.lock();
+        report.errors_count += 1;
+        report.last_error = Some(message);
+    }
+
+    pub(crate) fn fail(&self, error: &anyhow::Error) {
+        self.error(error);
+        self.set(State::Failed);
+    }
+}

@@ -1,0 +1,149 @@
+//! The `tls` settings of connectors.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use serde::Deserialize;
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Mode {
+    Disable,
+    Prefer,
+    Require,
+    #[serde(alias = "verify_full")]
+    VerifyFull,
+}
+
+/// Each PEM text is given as a file or inline, because a connector's Secret is not mounted.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Tls {
+    pub(crate) mode: Option<Mode>,
+    pub(crate) ca_cert: Option<String>,
+    pub(crate) ca_cert_path: Option<PathBuf>,
+    pub(crate) client_cert: Option<String>,
+    pub(crate) client_cert_path: Option<PathBuf>,
+    pub(crate) client_key: Option<String>,
+    pub(crate) client_key_path: Option<PathBuf>,
+}
+
+impl Tls {
+    /// A CA turns verification on, so that it is never ignored.
+    pub(crate) fn mode_or(&self, default: Mode) -> Mode {
+        let has_ca = self.ca_cert.is_some() || self.ca_cert_path.is_some();
+        match self.mode.unwrap_or(default) {
+            Mode::Prefer | Mode::Require if has_ca => Mode::VerifyFull,
+            mode => mode,
+        }
+    }
+
+    /// The given CAs, or else those of the system.
+    pub(crate) fn roots(&self) -> Result<Vec<CertificateDer<'static>>> {
+        match pem(self.ca_cert.as_deref(), self.ca_cert_path.as_deref())? {
+            Some(pem) => certificates(&pem),
+            None => Ok(rustls_native_certs::load_native_certs().certs),
+        }
+    }
+
+    /// The client's certificate and key, as PEM.
+    pub(crate) fn identity(&self) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let certificate = pem(
+            self.client_cert.as_deref(),
+            self.client_cert_path.as_deref(),
+        )?;
+        let key = pem(self.client_key.as_deref(), self.client_key_path.as_deref())?;
+        if certificate.is_some() != key.is_some() {
+            bail!("tls has only one of client certificate and key: set both");
+        }
+        Ok(certificate.zip(key))
+    }
+
+    /// Reads the files on each call, so that new connections use renewed certificates.
+    pub(crate) fn client_config(&self, mode: Mode) -> Result<ClientConfig> {
+        let builder = ClientConfig::builder();
+        let builder = if mode == Mode::VerifyFull {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(self.roots()?);
+            builder.with_root_certificates(roots)
+        } else {
+            let verifier =
+                AnyCertificate(builder.crypto_provider().signature_verification_algorithms);
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        };
+        let Some((certificate, key)) = self.identity()? else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let key = PrivateKeyDer::from_pem_slice(&key)
+            .ok()
+            .context("the client key is invalid: give it as unencrypted PEM")?;
+        Ok(builder.with_client_auth_cert(certificates(&certificate)?, key)?)
+    }
+}
+
+fn pem(inline: Option<&str>, path: Option<&Path>) -> Result<Option<Vec<u8>>> {
+    match (inline, path) {
+        (Some(_), Some(path)) => bail!(
+            "tls has both a text and the file {}: remove one",
+            path.display()
+        ),
+        (None, Some(path)) => std::fs::read(path)
+            .map(Some)
+            .with_context(|| format!("cannot read {}; check the tls settings", path.display())),
+        (inline, None) => Ok(inline.map(Vec::from)),
+    }
+}
+
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    all.ok()
+        .filter(|all| !all.is_empty())
+        .context("a certificate in the tls settings is invalid: give it as PEM")
+}
+
+/// Encrypts without authenticating the server, which is what `prefer` and `require` mean in libpq.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

@@ -1,0 +1,13 @@
+//! Runs the worker against real servers on loopback.
+
+#![cfg(test)]
+
+mod benchmark;
+mod mysql;
+mod objects;
+mod pipeline;
+mod postgres;
+mod program;
+mod sinks;
+mod support;
+mod tls;

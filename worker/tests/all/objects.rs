@@ -1,0 +1,98 @@
+//! The sinks `s3`, `gcs` and `azure`.
+
+use serde_json::json;
+
+use crate::support::broker::Broker;
+use crate::support::minio::Minio;
+use crate::support::receiver::{Receiver, accept};
+use crate::support::worker::{Worker, sink};
+
+#[tokio::test]
+async fn every_format_is_readable_and_waits_out_an_outage() {
+    let broker = Broker::start().await;
+    let mut minio = Minio::start().await;
+    broker
+        .publish("t", 0, [&b"{\n\"a\": 1}"[..], b"\xff"])
+        .await;
+    let mut sinks = json!({});
+    for format in ["jsonl", "parquet"] {
+        for compression in ["none", "gzip", "zstd"] {
+            let name = format!("{format}-{compression}");
+            sinks[&name] = minio.sink(&name, "t");
+            let config = &mut sinks[&name]["config"];
+            config["format"] = json!(format);
+            config["compression"] = json!(compression);
+        }
+    }
+    minio.process.kill();
+    let worker = Worker::start(&broker, json!({ "sinks": sinks }));
+    worker
+        .assert_error("jsonl-none", "unhealthy", "cannot upload")
+        .await;
+    assert_eq!(broker.committed("jsonl-none", "t", 0).await, Some(0));
+    minio.process.restart();
+    for name in sinks.as_object().unwrap().keys() {
+        broker.drained(name, "t").await;
+    }
+
+    let time = broker.records("t").await[0].timestamp;
+    assert_eq!(
+        minio.names().await[0],
+        format!("jsonl-gzip/t/0-{:020}-{:020}-{time}.jsonl.gz", 0, 1)
+    );
+    let fields = r#"topic, "offset", value::JSON->>'a', value_base64"#;
+    let rows = minio
+        .query(&format!(
+            "SELECT *, count(*) FROM (SELECT {fields} FROM read_ndjson('jsonl-*/t/*')
+        UNION ALL SELECT {fields} FROM read_parquet('parquet-*/t/*')) GROUP BY ALL ORDER BY 2"
+        ))
+        .await;
+    assert_eq!(
+        rows,
+        [
+            json!(["t", 0, "1", null, 6]),
+            json!(["t", 1, null, "/w==", 6])
+        ]
+    );
+    let codecs = minio
+        .query("SELECT DISTINCT compression FROM parquet_metadata('parquet-zstd/t/*')")
+        .await;
+    assert_eq!(codecs, [json!(["ZSTD"])]);
+}
+
+#[tokio::test]
+async fn gcs_and_azure_upload_to_a_stand_in() {
+    let broker = Broker::start().await;
+    broker.publish("t", 0, ["7"]).await;
+    let time =
+        chrono::DateTime::from_timestamp_millis(broker.records("t").await[0].timestamp).unwrap();
+    let key = json!({ "disable_oauth": true, "client_email": "", "private_key": "", "private_key_id": "" });
+    for (provider, mut login) in [
+        ("gcs", json!({ "service_account_key": key.to_string() })),
+        (
+            "azure",
+            json!({ "account": "shop", "sas_token": "?sv=1&sig=private" }),
+        ),
+    ] {
+        let store = Receiver::start(|_| (403, String::new())).await;
+        login["endpoint"] = json!(store.url());
+        let config = json!({
+            "bucket": "lake", "prefix": "a b?/", "partitioning": "hour", "batch_size": 1, provider: login,
+        });
+        let worker = Worker::sink(&broker, &sink(provider, provider, "t", &config));
+        worker.assert_error("out", "unhealthy", "403").await;
+        store.answer(accept);
+        broker.drained(provider, "t").await;
+        let upload = &store.accepted()[0];
+        let path = upload
+            .uri()
+            .path()
+            .replace("%2F", "/")
+            .replace("%2D", "-")
+            .replace("%3D", "=");
+        let directory = format!("/lake/a%20b%3F/t/{}/0-", time.format("date=%F/hour=%H"));
+        assert!(path.starts_with(&directory), "{path}");
+        assert!(upload.body().ends_with("\"value\":7}\n"));
+        assert!(!worker.process.log().contains("private"));
+    }
+}

@@ -1,0 +1,254 @@
+//! The released broker, and a client that shares no code with the worker.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use bytes::Bytes;
+use rivven_protocol::{BatchRecord, MessageData, Request, Response, WireFormat};
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::process::{Process, address, data_directory, program, until};
+
+/// Every test has a broker, so this limits how many run at a time.
+const MAX_TESTS: u32 = 4;
+static TESTS: Semaphore = Semaphore::const_new(MAX_TESTS as usize);
+
+pub(crate) struct Broker {
+    pub(crate) address: SocketAddr,
+    pub(crate) process: Process,
+    data: TempDir,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl Broker {
+    pub(crate) async fn start() -> Self {
+        Self::with_permits(1).await
+    }
+
+    /// No other test runs while it lives.
+    pub(crate) async fn start_alone() -> Self {
+        Self::with_permits(MAX_TESTS).await
+    }
+
+    async fn with_permits(count: u32) -> Self {
+        let permit = TESTS.acquire_many(count).await.unwrap();
+        let (data, api, address) = (data_directory(), address(), address());
+        let mut command = Command::new(program("RIVVEN_RELEASED_BROKER", "broker/bin/rivvend"));
+        command
+            .env_clear()
+            .env("RUST_LOG", "warn")
+            .env("RIVVEN_NO_REQUIRE_AUTH", "true")
+            .env("RIVVEN_BIND", address.to_string())
+            .env("RIVVEN_API_BIND", api.to_string())
+            .env("RIVVEN_DATA_DIR", data.path())
+            .current_dir(&data);
+        let broker = Self {
+            address,
+            process: Process::start(command, Signal::KILL),
+            data,
+            _permit: permit,
+        };
+        broker.connect().await;
+        broker
+    }
+
+    /// `kill -9`, and a new start.
+    pub(crate) async fn restart(&mut self) {
+        self.process.kill();
+        // As in the operator's pods: replaying its log would make the broker lose records.
+        std::fs::write(
+            self.data.path().join("wal/.last_replayed_lsn"),
+            u64::MAX.to_string(),
+        )
+        .unwrap();
+        self.process.restart();
+        self.connect().await;
+    }
+
+    pub(crate) async fn connect(&self) -> Client {
+        Client(
+            until("the broker", async || {
+                TcpStream::connect(self.address).await.ok()
+            })
+            .await,
+        )
+    }
+
+    pub(crate) async fn request(&self, request: Request) -> Response {
+        let response = self.connect().await.request(&request).await;
+        assert!(!matches!(response, Response::Error { .. }), "{response:?}");
+        response
+    }
+
+    pub(crate) async fn create(&self, topic: &str, partitions: u32) {
+        self.request(Request::CreateTopic {
+            name: topic.into(),
+            partitions: Some(partitions),
+        })
+        .await;
+    }
+
+    pub(crate) async fn publish(
+        &self,
+        topic: &str,
+        partition: u32,
+        values: impl IntoIterator<Item: Into<Bytes>>,
+    ) {
+        let records = values
+            .into_iter()
+            .map(|value| BatchRecord {
+                key: None,
+                value: value.into(),
+            })
+            .collect();
+        self.request(Request::PublishBatch {
+            topic: topic.into(),
+            partition: Some(partition),
+            records,
+            leader_epoch: None,
+        })
+        .await;
+    }
+
+    pub(crate) async fn committed(&self, group: &str, topic: &str, partition: u32) -> Option<u64> {
+        match self
+            .request(Request::GetOffset {
+                consumer_group: group.into(),
+                topic: topic.into(),
+                partition,
+            })
+            .await
+        {
+            Response::Offset { offset } => offset,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Waits until a group has committed everything that is in the topic.
+    pub(crate) async fn drained(&self, group: &str, topic: &str) {
+        for partition in 0..self.partitions(topic).await {
+            let Response::OffsetBounds { latest, .. } = self
+                .request(Request::GetOffsetBounds {
+                    topic: topic.into(),
+                    partition,
+                })
+                .await
+            else {
+                panic!("no bounds")
+            };
+            until("the sink's commits", async || {
+                self.committed(group, topic, partition)
+                    .await
+                    .filter(|offset| *offset >= latest)
+            })
+            .await;
+        }
+    }
+
+    async fn partitions(&self, topic: &str) -> u32 {
+        match self
+            .connect()
+            .await
+            .request(&Request::GetMetadata {
+                topic: topic.into(),
+            })
+            .await
+        {
+            Response::Metadata { partitions, .. } => partitions,
+            _ => 0,
+        }
+    }
+
+    pub(crate) async fn records(&self, topic: &str) -> Vec<MessageData> {
+        let (mut client, mut records) = (self.connect().await, Vec::new());
+        for partition in 0..self.partitions(topic).await {
+            client
+                .consume(topic, partition, |page| records.extend(page))
+                .await;
+        }
+        records
+    }
+
+    /// Waits for at least `count` records, and returns the values of all.
+    pub(crate) async fn events(&self, topic: &str, count: usize) -> Vec<Value> {
+        let enough =
+            async || Some(self.records(topic).await).filter(|records| records.len() >= count);
+        let records = until(&format!("{count} records in {topic}"), enough).await;
+        records
+            .iter()
+            .map(|record| serde_json::from_slice(&record.value).unwrap())
+            .collect()
+    }
+
+    /// Like [`Self::events`], as pairs of type and data.
+    pub(crate) async fn changes(&self, topic: &str, count: usize) -> Vec<Value> {
+        let events = self.events(topic, count).await;
+        events
+            .iter()
+            .map(|event| serde_json::json!([event["event_type"], event["data"]]))
+            .collect()
+    }
+}
+
+pub(crate) struct Client(pub(crate) TcpStream);
+
+impl Client {
+    pub(crate) async fn send(&mut self, body: &[u8]) {
+        let length = u32::try_from(body.len()).unwrap().to_be_bytes();
+        self.0.write_all(&[&length, body].concat()).await.unwrap();
+    }
+
+    pub(crate) async fn receive(&mut self) -> Option<Vec<u8>> {
+        let mut body = vec![0; self.0.read_u32().await.ok()? as usize];
+        // As the worker does, or the benchmark's consumer would lose 40 ms on a request.
+        self.0.set_quickack(true).unwrap();
+        self.0.read_exact(&mut body).await.ok().map(|_| body)
+    }
+
+    pub(crate) async fn request(&mut self, request: &Request) -> Response {
+        loop {
+            self.send(&request.to_wire(WireFormat::Postcard, 0).unwrap())
+                .await;
+            match Response::from_wire(&self.receive().await.unwrap())
+                .unwrap()
+                .0
+            {
+                Response::Throttled {
+                    throttle_time_ms, ..
+                } => tokio::time::sleep(std::time::Duration::from_millis(throttle_time_ms)).await,
+                response => return response,
+            }
+        }
+    }
+
+    /// Reads a partition from its beginning to its end.
+    pub(crate) async fn consume(
+        &mut self,
+        topic: &str,
+        partition: u32,
+        mut handle: impl FnMut(Vec<MessageData>),
+    ) {
+        let mut offset = 0;
+        loop {
+            let request = Request::Consume {
+                topic: topic.into(),
+                partition,
+                offset,
+                max_messages: 1000,
+                isolation_level: None,
+                max_wait_ms: None,
+            };
+            let Response::Messages { messages } = self.request(&request).await else {
+                panic!("cannot read {topic}")
+            };
+            let Some(last) = messages.last() else { return };
+            offset = last.offset + 1;
+            handle(messages);
+        }
+    }
+}

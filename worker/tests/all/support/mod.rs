@@ -1,0 +1,10 @@
+//! The programs that tests start. Each ends when it is dropped.
+
+pub(crate) mod broker;
+pub(crate) mod certificate;
+pub(crate) mod mariadb;
+pub(crate) mod minio;
+pub(crate) mod postgres;
+pub(crate) mod process;
+pub(crate) mod receiver;
+pub(crate) mod worker;

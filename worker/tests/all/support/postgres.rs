@@ -1,0 +1,142 @@
+//! PostgreSQL with logical replication, SCRAM and TLS.
+
+use std::fs::Permissions;
+use std::net::SocketAddr;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::certificate::Certificate;
+use super::process::{Process, address, data_directory, output, until};
+
+/// Workers get it in a variable, escaped as the operator does.
+pub(crate) const PASSWORD: &str = r#"s3"c'r${e}t@:/?%41"#;
+
+pub(crate) struct Postgres {
+    pub(crate) process: Process,
+    pub(crate) certificate: Certificate,
+    address: SocketAddr,
+    data: TempDir,
+}
+
+/// PostgreSQL refuses to run as root.
+fn user() -> u32 {
+    const NOBODY: u32 = 65534;
+    let user = rustix::process::getuid();
+    if user.is_root() {
+        NOBODY
+    } else {
+        user.as_raw()
+    }
+}
+
+fn command(name: &str) -> Command {
+    let newest = || {
+        let versions = std::fs::read_dir("/usr/lib/postgresql")
+            .expect("install postgresql, or set RIVVEN_POSTGRES");
+        versions
+            .map(|version| version.unwrap().path().join("bin"))
+            .max()
+            .unwrap()
+    };
+    let mut command = Command::new(
+        std::env::var_os("RIVVEN_POSTGRES")
+            .map_or_else(newest, PathBuf::from)
+            .join(name),
+    );
+    command.uid(user()).current_dir("/").env_clear();
+    command
+}
+
+impl Postgres {
+    pub(crate) async fn start(schema: &str) -> Self {
+        let (data, address, certificate) = (data_directory(), address(), Certificate::new());
+        chown(&data, Some(user()), None).unwrap();
+        output(
+            command("initdb")
+                .args([
+                    "-Upostgres",
+                    "-EUTF8",
+                    "--no-sync",
+                    "--auth-host=scram-sha-256",
+                ])
+                .arg(data.path()),
+        );
+        for path in certificate.write(data.path()) {
+            chown(&path, Some(user()), None).unwrap();
+            std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        }
+        let mut server = command("postgres");
+        server.arg("-D").arg(data.path()).arg("-k").arg(data.path());
+        server.args([
+            format!("-h{}", address.ip()),
+            format!("-p{}", address.port()),
+        ]);
+        server.args(["--wal_level=logical", "--fsync=off", "--ssl=on"]);
+        // Defaults that must not show in records.
+        server.args([
+            "--timezone=Asia/Tokyo",
+            "--datestyle=German",
+            "--bytea_output=escape",
+        ]);
+        let postgres = Self {
+            process: Process::start(server, Signal::QUIT),
+            certificate,
+            address,
+            data,
+        };
+        postgres.wait_for("true").await;
+        postgres.sql(&format!(
+            "ALTER USER postgres PASSWORD $q${PASSWORD}$q$; {schema}"
+        ));
+        postgres
+    }
+
+    pub(crate) fn psql(&self, sql: &str) -> Command {
+        let mut psql = command("psql");
+        psql.args([
+            "-XqtA",
+            "-Upostgres",
+            "-p",
+            &self.address.port().to_string(),
+            "-c",
+            sql,
+            "-h",
+        ])
+        .arg(self.data.path());
+        psql
+    }
+
+    pub(crate) fn sql(&self, sql: &str) -> String {
+        output(&mut self.psql(sql))
+    }
+
+    pub(crate) async fn wait_for(&self, condition: &str) {
+        let mut psql = self.psql(&format!("SELECT {condition}"));
+        until(condition, async || {
+            (psql.output().unwrap().stdout == b"t\n").then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until the worker has confirmed all commits so far.
+    pub(crate) async fn confirmed(&self) {
+        let end = self.sql("SELECT pg_current_wal_flush_lsn()");
+        self.wait_for(&format!(
+            "confirmed_flush_lsn >= '{end}' FROM pg_replication_slots"
+        ))
+        .await;
+    }
+
+    pub(crate) fn source(&self, tables: &Value) -> Value {
+        json!({ "connector": "postgres-cdc", "topic": "cdc.events", "config": {
+            "host": self.address.ip(), "port": self.address.port(), "database": "postgres",
+            "user": "postgres", "password": "${SOURCE_KEY_in_KEY_password}", "tables": tables,
+        } })
+    }
+}

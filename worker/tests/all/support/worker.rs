@@ -1,0 +1,125 @@
+//! The program under test.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::broker::Broker;
+use super::process::{Process, address, client, until};
+
+pub(crate) struct Worker {
+    pub(crate) process: Process,
+    health: SocketAddr,
+    metrics: SocketAddr,
+    _file: NamedTempFile,
+}
+
+/// A sink as the operator writes it.
+pub(crate) fn sink(connector: &str, group: &str, topic: &str, config: &Value) -> Value {
+    json!({
+        "connector": connector, "topics": [topic], "consumer_group": group,
+        "start_offset": "earliest", "offset_commit_interval": 1, "config": config,
+    })
+}
+
+impl Worker {
+    pub(crate) fn source(broker: &Broker, source: &Value) -> Self {
+        Self::start(broker, json!({ "sources": { "in": source } }))
+    }
+
+    pub(crate) fn sink(broker: &Broker, sink: &Value) -> Self {
+        Self::start(broker, json!({ "sinks": { "out": sink } }))
+    }
+
+    pub(crate) fn start(broker: &Broker, mut config: Value) -> Self {
+        let (health, metrics) = (address(), address());
+        let listener =
+            |at: SocketAddr| json!({ "enabled": true, "address": at.ip(), "port": at.port() });
+        config["version"] = json!("1.0");
+        if config["broker"].is_null() {
+            config["broker"] = json!({ "bootstrap_servers": [broker.address] });
+        }
+        config["settings"] = json!({
+            "topic": { "auto_create": true, "default_partitions": 1, "default_replication_factor": 1 },
+            "retry": { "max_retries": 10, "initial_backoff_ms": 100, "max_backoff_ms": 500 },
+            "health": listener(health),
+            "metrics": listener(metrics),
+        });
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{config:#}")).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rivven-worker"));
+        command
+            .env_clear()
+            .env("NO_COLOR", "1")
+            .env("RUST_LOG", "trace")
+            .env("SOURCE_KEY_in_KEY_password", r#"s3\"c'r\x24{e}t@:/?%41"#)
+            .arg("--config")
+            .arg(file.path())
+            .arg("run");
+        Self {
+            process: Process::start(command, Signal::KILL),
+            health,
+            metrics,
+            _file: file,
+        }
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> (u16, String) {
+        let address = if path == "/metrics" {
+            self.metrics
+        } else {
+            self.health
+        };
+        let response = until(path, async || {
+            client()
+                .get(format!("http://{address}{path}"))
+                .send()
+                .await
+                .ok()
+        })
+        .await;
+        (response.status().as_u16(), response.text().await.unwrap())
+    }
+
+    /// Waits until a connector's entry in `/health` meets a condition.
+    pub(crate) async fn reports(&self, name: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        until(&format!("a report of {name}"), async || {
+            let health: Value = serde_json::from_str(&self.get("/health").await.1).unwrap();
+            let mut all = ["sources", "sinks"]
+                .iter()
+                .flat_map(|role| health[role].as_array().unwrap());
+            all.find(|report| report["name"] == name && condition(report))
+                .cloned()
+        })
+        .await
+    }
+
+    pub(crate) async fn running(&self, name: &str) {
+        self.reports(name, |report| report["status"] == "running")
+            .await;
+    }
+
+    pub(crate) async fn processed(&self, name: &str, count: u64) {
+        self.reports(name, |report| {
+            assert_ne!(report["status"], "failed");
+            report["events_processed"].as_u64() >= Some(count)
+        })
+        .await;
+    }
+
+    /// Waits for a state, and checks the error that caused it.
+    pub(crate) async fn assert_error(&self, name: &str, state: &str, text: &str) {
+        let report = self
+            .reports(name, |report| {
+                report["status"] == state && report["errors_count"] != 0
+            })
+            .await;
+        assert!(
+            report["last_error"].as_str().unwrap().contains(text),
+            "{report}"
+        );
+    }
+}

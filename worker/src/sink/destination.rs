@@ -13,6 +13,7 @@ use crate::broker::Partition;
 pub(crate) struct Batch {
     pub(crate) partition: Partition,
     pub(crate) records: Vec<MessageData>,
+    pub(crate) bytes: u64,
     /// The offset to commit when they are delivered.
     pub(crate) next: u64,
 }

@@ -41,5 +41,5 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
             bail!("there is no sink {other:?}: use s3, gcs, azure, http, elasticsearch or stdout")
         }
     };
-    Ok(Box::new(runner::Sink { entry, destination }))
+    Ok(Box::new(runner::Sink::new(entry, destination)))
 }

@@ -2,6 +2,7 @@
 //! due, so memory does not grow with the number of partitions.
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
@@ -38,10 +39,17 @@ pub(crate) struct Reader<'a> {
     cursors: VecDeque<Cursor>,
     discovered: Option<Instant>,
     has_found_records: bool,
+    /// Outlives the reader, so that `latest` does not apply again after an error.
+    has_started: &'a AtomicBool,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(context: &'a Context, entry: &'a Entry, mut batching: Batching) -> Self {
+    pub(crate) fn new(
+        context: &'a Context,
+        entry: &'a Entry,
+        mut batching: Batching,
+        has_started: &'a AtomicBool,
+    ) -> Self {
         let limiter = Limiter::new(entry.rate_limit);
         batching.records = batching.records.clamp(1, limiter.burst());
         Self {
@@ -53,6 +61,7 @@ impl<'a> Reader<'a> {
             cursors: VecDeque::new(),
             discovered: None,
             has_found_records: false,
+            has_started,
         }
     }
 
@@ -117,7 +126,9 @@ impl<'a> Reader<'a> {
             .retain(|cursor| found.remove(&cursor.partition));
         let start = match self.entry.start_offset {
             // Everything in a partition that appears now was written after the sink started.
-            StartOffset::Latest if self.discovered.is_some() => StartOffset::Earliest,
+            StartOffset::Latest if self.has_started.load(Ordering::Relaxed) => {
+                StartOffset::Earliest
+            }
             start => start,
         };
         let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
@@ -129,6 +140,7 @@ impl<'a> Reader<'a> {
             });
         }
         self.discovered = Some(Instant::now());
+        self.has_started.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -188,6 +200,7 @@ impl<'a> Reader<'a> {
         Ok(Batch {
             partition,
             records,
+            bytes,
             next,
         })
     }

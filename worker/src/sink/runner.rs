@@ -1,12 +1,14 @@
 //! Moves batches to a destination, and commits each when the destination has it.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::Result;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rivven_protocol::BatchRecord;
+use tokio::sync::Semaphore;
 
 use super::destination::{Batch, Destination, Rejection};
 use super::entry::Entry;
@@ -18,22 +20,30 @@ use crate::error::permanent;
 use crate::status::State;
 
 pub(crate) struct Sink {
-    pub(crate) entry: Entry,
-    pub(crate) destination: Arc<dyn Destination>,
+    entry: Entry,
+    destination: Arc<dyn Destination>,
+    has_started: AtomicBool,
 }
 
 #[async_trait]
 impl Connector for Sink {
     async fn run(&self, context: &Context) -> Result<()> {
         let batching = self.destination.batching();
-        let reader = Reader::new(context, &self.entry, batching);
+        let reader = Reader::new(context, &self.entry, batching, &self.has_started);
+        let slots = &Semaphore::new(batching.concurrency);
         let batches = stream::try_unfold(reader, |mut reader| async move {
-            anyhow::Ok(Some((reader.next().await?, reader)))
+            let batch = reader.next().await?;
+            // Large records overfill a batch. It then counts as several, which bounds memory.
+            let weight = (batch.bytes / batching.bytes).clamp(1, batching.concurrency as u64);
+            let permit = slots.acquire_many(weight.try_into()?).await?;
+            anyhow::Ok(Some(((batch, permit), reader)))
         });
         // Results come in the order of reading, so no commit passes a batch that is still in flight.
         let mut written = batches
             .take_until(context.stop.cancelled())
-            .map_ok(|batch| write(self.destination.clone(), Arc::new(batch)))
+            .map_ok(|(batch, permit)| {
+                write(self.destination.clone(), Arc::new(batch)).inspect(|_| drop(permit))
+            })
             .try_buffered(batching.concurrency)
             .boxed();
         let mut broker = Broker::new(context);
@@ -84,6 +94,14 @@ async fn write(
 }
 
 impl Sink {
+    pub(crate) fn new(entry: Entry, destination: Arc<dyn Destination>) -> Self {
+        Self {
+            entry,
+            destination,
+            has_started: AtomicBool::new(false),
+        }
+    }
+
     async fn reject(
         &self,
         context: &Context,

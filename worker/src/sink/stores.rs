@@ -105,8 +105,9 @@ impl Gcs {
             .with_client_options(options(self.endpoint.as_deref(), ca)?)
             .with_retry(retry())
             .build();
-        Ok(Box::new(store.context(
-            "cannot create the client; check the gcs settings",
+        // The cause is dropped because it can quote the key.
+        Ok(Box::new(store.ok().context(
+            "the gcs login is invalid: give the JSON key file of a service account",
         )?))
     }
 }

@@ -28,7 +28,9 @@ const WRITER: &str = "
             UPDATE customers SET total = n WHERE id = n % 10;
             COMMIT;
             n := n + 1;
-            PERFORM pg_sleep(0.01);
+            -- Slows down for a slow broker, so that the backlog stays short.
+            PERFORM pg_sleep(0.01 + least(max(pg_current_wal_lsn() - confirmed_flush_lsn) / 1e6, 0.3))
+                FROM pg_replication_slots;
         END LOOP;
     END $$";
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::config::Config;
 use crate::tls::Mode;
 
+const SYNTAX_ERROR: u16 = 1064;
 const MAX_PACKET_BYTES: usize = 16 << 20;
 /// The server sends a heartbeat every second, so a silence this long is a dead connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_mins(2);
@@ -94,21 +95,27 @@ pub(crate) async fn log_files(connection: &mut Conn) -> Result<Vec<Position>> {
         .query("SHOW BINARY LOGS")
         .await
         .context("cannot list the binary logs; grant REPLICATION CLIENT")?;
-    Ok(rows
-        .iter()
-        .filter_map(|row| {
-            Some(Position {
-                file: row.get(0)?,
-                offset: row.get(1)?,
-            })
-        })
-        .collect())
+    Ok(rows.iter().filter_map(position).collect())
+}
+
+fn position(row: &Row) -> Option<Position> {
+    Some(Position {
+        file: row.get(0)?,
+        offset: row.get(1)?,
+    })
 }
 
 pub(crate) async fn log_end(connection: &mut Conn) -> Result<Position> {
-    log_files(connection)
-        .await?
-        .pop()
+    // MySQL 8.4 knows only the second name.
+    let row = match connection.query_first("SHOW MASTER STATUS").await {
+        Err(Error::Server(error)) if error.code == SYNTAX_ERROR => {
+            connection.query_first("SHOW BINARY LOG STATUS").await
+        }
+        result => result,
+    };
+    row.context("cannot find the end of the binary log; grant REPLICATION CLIENT")?
+        .as_ref()
+        .and_then(position)
         .context("there is no binary log: set log_bin on the server")
 }
 

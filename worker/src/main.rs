@@ -14,6 +14,7 @@ mod source;
 mod status;
 mod tls;
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +62,7 @@ type Configured = (Context, Result<Box<dyn Connector>>);
 // A fixed number of threads, so that memory does not grow with the size of the node.
 #[tokio::main(worker_threads = 2)]
 async fn main() {
+    tune_allocator();
     let arguments = Arguments::parse();
     init_logging(arguments.verbose);
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -70,6 +72,21 @@ async fn main() {
     }
     // Returning would wait for blocked threads, such as a DNS lookup.
     std::process::exit(result.is_err().into());
+}
+
+/// By default glibc keeps the freed buffers of large records, once for each thread. Safe code can
+/// change that only through a variable that is read at the start, so the process replaces itself.
+fn tune_allocator() {
+    const THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
+    if std::env::var_os(THRESHOLD).is_none()
+        && let Ok(program) = std::env::current_exe()
+    {
+        // If this fails, the worker only needs more memory.
+        let _ = std::process::Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .env(THRESHOLD, "1048576")
+            .exec();
+    }
 }
 
 fn init_logging(verbose: bool) {

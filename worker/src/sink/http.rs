@@ -103,7 +103,7 @@ impl Destination for Webhook {
         let mut pending = vec![&batch.records[..]];
         while let Some(records) = pending.pop() {
             let status = self.send(&batch.partition.topic, records).await?;
-            // Only these blame the record. An expired token must not empty a topic into dead letters.
+            // Only these blame the record. An expired token must not cause dead letters.
             let is_rejected = matches!(status.as_u16(), 400 | 413 | 422);
             match records {
                 _ if status.is_success() => {}

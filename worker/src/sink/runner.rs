@@ -32,13 +32,15 @@ impl Connector for Sink {
         let reader = Reader::new(context, &self.entry, batching, &self.has_started);
         let slots = &Semaphore::new(batching.concurrency);
         let batches = stream::try_unfold(reader, |mut reader| async move {
+            // Reads nothing while no batch could be written.
+            drop(slots.acquire().await?);
             let batch = reader.next().await?;
             // Large records overfill a batch. It then counts as several, which bounds memory.
             let weight = (batch.bytes / batching.bytes).clamp(1, batching.concurrency as u64);
             let permit = slots.acquire_many(weight.try_into()?).await?;
             anyhow::Ok(Some(((batch, permit), reader)))
         });
-        // Results come in the order of reading, so no commit passes a batch that is still in flight.
+        // Results come in the order of reading, so no commit passes a batch in flight.
         let mut written = batches
             .take_until(context.stop.cancelled())
             .map_ok(|(batch, permit)| {

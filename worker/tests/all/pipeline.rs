@@ -101,7 +101,7 @@ async fn every_change_reaches_the_bucket_in_order_despite_kills() {
             worker
                 .assert_error("in", "unhealthy", "is unavailable")
                 .await;
-            // Once the worker must recover, and once it dies with changes that it has not published.
+            // Once the worker must recover, and once it dies with unpublished changes.
             if kill == 8 {
                 worker.process.kill();
             }

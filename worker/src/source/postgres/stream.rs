@@ -46,7 +46,7 @@ impl<'a> Stream<'a> {
         captured: &'a [Captured],
     ) -> Result<Self> {
         let mut connection = Connection::open(config, Purpose::Replication).await?;
-        // While the server rereads old WAL, keepalives carry positions that would move the slot back.
+        // While the server rereads old WAL, its keepalives would move the slot back.
         let confirmed = slot::find(&mut connection, config)
             .await?
             .and_then(|slot| Lsn::parse(&slot.confirmed?));

@@ -41,13 +41,14 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-      - run: cargo build --release --locked --target "$TARGET" --package rivven-operator --package rivven-backup --package kubectl-rivven
+      - run: cargo build --release --locked --target "$TARGET" --package rivven-operator --package rivven-backup --package rivven-worker --package kubectl-rivven
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.target }}
           path: |
             target/${{ matrix.target }}/release/rivven-operator
             target/${{ matrix.target }}/release/rivven-backup
+            target/${{ matrix.target }}/release/rivven-worker
             target/${{ matrix.target }}/release/kubectl-rivven
           if-no-files-found: error
 
@@ -91,18 +92,20 @@ jobs:
           name: release
           path: release
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
-      - name: Publish the image
+      - name: Publish the images
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           version=${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          podman manifest create operator
-          for arch in amd64 arm64; do
-            podman manifest add operator "oci-archive:release/rivven-operator-$version-image-$arch.tar"
+          for name in rivven-operator rivven-worker; do
+            podman manifest create "$name"
+            for arch in amd64 arm64; do
+              podman manifest add "$name" "oci-archive:release/$name-$version-image-$arch.tar"
+            done
+            podman manifest push --all --digestfile digest "$name" "docker://$REGISTRY/$name:$version"
+            cosign sign --yes "$REGISTRY/$name@$(cat digest)"
           done
-          podman manifest push --all --digestfile digest operator "docker://$REGISTRY/rivven-operator:$version"
-          cosign sign --yes "$REGISTRY/rivven-operator@$(cat digest)"
       - name: Publish charts and files
         env:
           GH_TOKEN: ${{ github.token }}

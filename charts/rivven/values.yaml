@@ -11,6 +11,9 @@ cluster: {}
 topics: {}
 
 # The cluster's connectors: the spec of a RivvenConnect by its name, without clusterRef.
+# For the worker that comes with the operator, set in each:
+#   image: ghcr.io/hupe1980/rivven-worker
+#   version: "0.1.0"
 connects: {}
 
 # `helm test` writes a record to a topic of its own and reads it back, with the operator's image.

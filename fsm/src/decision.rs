@@ -62,6 +62,8 @@ condition_types! {
     ArchiveSeparate,
     /// No sink is known to lose records. Absent if none is.
     SinksReliable,
+    /// No source has just left its PostgreSQL replication slot behind. Absent if none has.
+    SlotsInUse,
 }
 
 impl ConditionType {
@@ -80,6 +82,7 @@ impl ConditionType {
             | Self::ConnectorsAccepted
             | Self::Monitored
             | Self::SinksReliable
+            | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected
             | Self::ArchiveSeparate

@@ -341,6 +341,8 @@ reasons! {
     PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
     SinkLosesRecords => "Keep the records in their topics, and see \"Sinks that lose records\" in docs/compatibility.md.",
+    /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
+    ReplicationSlotKept => "The slot holds back WAL until the source returns. Otherwise drop it with `SELECT pg_drop_replication_slot('NAME')`, or the database's disk fills.",
 }
 
 impl fmt::Display for Reason {

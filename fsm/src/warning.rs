@@ -30,7 +30,12 @@ impl Warning {
         reason: Reason::SinkLosesRecords,
     };
 
+    pub const SLOT_KEPT: Self = Self {
+        condition: ConditionType::SlotsInUse,
+        reason: Reason::ReplicationSlotKept,
+    };
     pub const ALL: &[Self] = &[
+        Self::SLOT_KEPT,
         Self::SINK_LOSES_RECORDS,
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,

@@ -58,7 +58,8 @@ pub struct RivvenConnectSpec {
         regex(pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")
     )]
     pub version: String,
-    /// Image. A tag or a digest in it wins over `version`.
+    /// Image. A tag or a digest in it wins over `version`. An image named `rivven-worker`, in any
+    /// registry, is configured as the worker that comes with this operator.
     #[serde(default = "image")]
     #[schemars(
         length(min = 1, max = 255),
@@ -372,6 +373,16 @@ pub struct ConnectorStatus {
     /// Records that a sink has yet to read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
+    /// Records a second between the last two checks, rounded up. Only `rivven-worker` reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records_per_second: Option<u64>,
+    /// The PostgreSQL replication slot of a source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_slot: Option<String>,
+    /// WAL that the slot holds back, rounded down to a power of two; 0 below 16 MiB. The worker's
+    /// metrics have the exact value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained_wal_bytes: Option<u64>,
 }
 
 /// Source or sink.

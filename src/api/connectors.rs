@@ -101,6 +101,15 @@ pub struct SinkConnector {
     /// Where to start without a committed offset.
     #[serde(default)]
     pub start_offset: StartOffset,
+    /// The time for `startOffset: timestamp`, such as `2026-01-05T10:00:00Z` (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub start_time: Option<String>,
+    /// Topic for records that the destination rejects. Without it, the sink stops at such a record.
+    /// Needs `rivven-worker`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub dead_letter_topic: Option<String>,
     /// Free configuration, with the worker's own keys.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schemars(schema_with = "free_form")]
@@ -118,7 +127,7 @@ pub struct SinkConnector {
     /// Standard output of the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdout: Option<StdoutSink>,
-    /// Elasticsearch. Refused: the worker has no such sink.
+    /// Elasticsearch. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elasticsearch: Option<ElasticsearchSink>,
     /// Posts to a URL.
@@ -142,16 +151,15 @@ pub struct Table {
     /// Table.
     #[schemars(length(min = 1, max = 128))]
     pub table: String,
-    /// Topic, if not the source's. Refused: no worker is known that routes by table.
+    /// Topic, if not the source's. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub topic: Option<String>,
-    /// Columns to capture. Refused: the worker would capture all.
+    /// Columns to capture. Needs `rivven-worker`, or `mysql-cdc` of the released worker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 500), inner(length(min = 1, max = 128)))]
     pub columns: Vec<String>,
-    /// Columns whose values are hidden, and what stands in their place. Refused: the worker would
-    /// show them.
+    /// Columns whose values are hidden, and what stands in their place. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 500))]
     pub column_masks: BTreeMap<String, String>,
@@ -353,7 +361,7 @@ pub enum StartOffset {
     Latest,
     /// At the beginning.
     Earliest,
-    /// At a time. Refused: the worker cannot.
+    /// At `startTime`.
     Timestamp,
 }
 

@@ -1,6 +1,6 @@
 //! All brokers, with their cached responses and sessions.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::record_requests::GroupLag;
 use super::remembered::{Cached, Freshness, RESPONSE_TTL};
 use super::request::Request;
 use super::sessions::Sessions;
-use super::worker::Workers;
+use super::worker::{ConnectorStats, Workers};
 
 /// The brokers, by address. Cheap to clone.
 #[derive(Clone)]
@@ -198,4 +198,14 @@ pub(super) async fn slow_call<R: Request>(
         .sessions
         .slow_call(caller, address, container_id, request)
         .await
+}
+
+/// Returns the figures from a worker's last response, without a request.
+pub(crate) async fn connector_stats(
+    brokers: &Brokers,
+    namespace: &str,
+    worker: &str,
+) -> BTreeMap<connect::Connector, ConnectorStats> {
+    let stats = brokers.shared.workers.stats(namespace, worker).await;
+    stats.unwrap_or_default()
 }

@@ -14,7 +14,7 @@ use super::topic_config::{self, MIN_INSYNC_REPLICAS};
 /// The protocol allows 10 000 entries in a list and 10 MiB in a response.
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// The limit per cluster. With non-empty node ids, more do not fit into a metadata response.
-const MAX_PARTITIONS: usize = 100_000;
+pub(super) const MAX_PARTITIONS: usize = 100_000;
 
 /// A topic as a broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@
 //! | `session`, `caller`, `sessions` | calls over the client protocol |
 //! | `worker`, `http`, `admin` | calls over HTTP |
 //! | `remembered`, `listing`, `groups`, `brokers` | cached responses |
-//! | `health`, `topics`, `retention`, `sizes`, `controller`, `canary` | operations on brokers |
+//! | `health`, `topics`, `retention`, `sizes`, `controller`, `canary`, `offsets` | operations on brokers |
 
 mod access;
 mod admin;
@@ -34,6 +34,7 @@ mod health;
 mod http;
 mod listing;
 mod login;
+mod offsets;
 mod pem;
 mod record_requests;
 mod remembered;
@@ -55,6 +56,7 @@ mod worker;
 pub use access::{Access, BrokerAddress};
 pub use admin::Member;
 pub use brokers::Brokers;
+pub(crate) use brokers::connector_stats;
 pub use caller::CallObserver;
 pub(crate) use canary::CanaryTopic;
 pub use capabilities::{as_reported, capabilities, capabilities_of};
@@ -64,7 +66,9 @@ pub use exchange::exchange;
 pub use health::Inquiry;
 pub use listing::Listing;
 pub use login::Login;
+pub(crate) use offsets::{Start, commit_start_offsets};
 pub use remembered::Freshness;
 pub use secrets::without_secrets;
 pub use tls::{Certificate, Tls};
 pub use token::Token;
+pub(crate) use worker::ConnectorStats;

@@ -1,5 +1,7 @@
 //! Requests for offset bounds, record timestamps, consumer lag and record deletion.
 
+use std::collections::HashMap;
+
 use rivven_fsm::retention::{Aged, Dated, Millis};
 use rivven_protocol::{Request as Wire, Response};
 
@@ -42,19 +44,7 @@ impl Request for GroupLag<'_> {
 
     /// Skips partitions without a committed offset, because their start position is unknown.
     async fn send(&self, connection: &Connection) -> Result<Option<u64>, Error> {
-        let described = connection
-            .exchange(Wire::DescribeGroup {
-                consumer_group: self.group.to_owned(),
-            })
-            .await;
-        let mut offsets = match described {
-            Ok(Response::GroupDescription { offsets, .. }) => offsets,
-            Ok(other) => return Err(unexpected("describe_group", &other)),
-            Err(Error::Refused { words, .. }) if words.starts_with("Consumer group") => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
+        let mut offsets = group_offsets(connection, self.group).await?;
         let mut lag: Option<u64> = None;
         for topic in self.topics {
             for (partition, committed) in offsets.remove(topic).into_iter().flatten() {
@@ -183,7 +173,11 @@ impl Request for DeleteRecords<'_> {
 }
 
 /// Returns the log start offset and the log end offset.
-async fn bounds(connection: &Connection, topic: &str, partition: u32) -> Result<(u64, u64), Error> {
+pub(super) async fn bounds(
+    connection: &Connection,
+    topic: &str,
+    partition: u32,
+) -> Result<(u64, u64), Error> {
     match connection
         .exchange(Wire::GetOffsetBounds {
             topic: topic.to_owned(),
@@ -193,5 +187,23 @@ async fn bounds(connection: &Connection, topic: &str, partition: u32) -> Result<
     {
         Response::OffsetBounds { earliest, latest } => Ok((earliest, latest)),
         other => Err(unexpected("offset_bounds", &other)),
+    }
+}
+
+/// Returns a group's committed offsets by topic and partition.
+pub(super) async fn group_offsets(
+    connection: &Connection,
+    group: &str,
+) -> Result<HashMap<String, HashMap<u32, u64>>, Error> {
+    let request = Wire::DescribeGroup {
+        consumer_group: group.to_owned(),
+    };
+    match connection.exchange(request).await {
+        Ok(Response::GroupDescription { offsets, .. }) => Ok(offsets),
+        Ok(other) => Err(unexpected("describe_group", &other)),
+        Err(Error::Refused { words, .. }) if words.starts_with("Consumer group") => {
+            Ok(HashMap::new())
+        }
+        Err(error) => Err(error),
     }
 }

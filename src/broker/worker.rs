@@ -3,6 +3,7 @@
 //! The released worker always reports a connector as "starting", and counts its failures. A
 //! connector is considered failing until its count has been stable for longer than the worker's
 //! maximum back-off. This is tracked in memory, so a restarted operator treats any failure as new.
+//! `rivven-worker` reports the state itself.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -40,7 +41,23 @@ struct ConnectorHealth {
     name: String,
     errors_count: u64,
     last_error: Option<String>,
+    #[serde(default)]
+    status: String,
+    events_processed: Option<u64>,
+    lag: Option<u64>,
+    retained_wal_bytes: Option<u64>,
 }
+
+/// The figures of a connector, which only `rivven-worker` reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct ConnectorStats {
+    records: Option<u64>,
+    pub records_per_second: Option<u64>,
+    pub lag: Option<u64>,
+    pub retained_wal_bytes: Option<u64>,
+}
+
+type Stats = BTreeMap<Connector, ConnectorStats>;
 
 /// The cached response of one worker container.
 struct Cached {
@@ -50,6 +67,7 @@ struct Cached {
     ttl: Duration,
     /// Each connector's error count, and the time at which it was observed to change.
     failed: BTreeMap<Connector, (u64, Instant)>,
+    stats: Stats,
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Cached>>>;
@@ -79,12 +97,14 @@ impl Workers {
         let before = slot
             .take()
             .filter(|cached| cached.container_id == container_id);
-        let mut failed = match before {
+        let (mut failed, last) = match before {
             Some(cached) if cached.at.elapsed() < cached.ttl => {
                 return slot.insert(cached).answer.clone();
             }
-            before => before.map(|cached| cached.failed).unwrap_or_default(),
+            Some(cached) => (cached.failed, Some((cached.at, cached.stats))),
+            None => (BTreeMap::new(), None),
         };
+        let mut stats = Stats::new();
         let (answer, ttl) = match health().await {
             Ok(health)
                 if health
@@ -98,7 +118,10 @@ impl Workers {
                     RETRY,
                 )
             }
-            Ok(health) => (Answer::Reported(reports(health, &mut failed)), TTL),
+            Ok(health) => {
+                stats = stats_since(&health, last.as_ref());
+                (Answer::Reported(reports(health, &mut failed)), TTL)
+            }
             Err(error) => (
                 Answer::Missing {
                     why: error_message(error),
@@ -113,15 +136,54 @@ impl Workers {
             at,
             ttl,
             failed,
+            stats,
         })
         .answer
         .clone()
+    }
+
+    /// Returns the figures of the last response.
+    pub(super) async fn stats(&self, namespace: &str, worker: &str) -> Option<Stats> {
+        let key = (namespace.to_owned(), worker.to_owned());
+        let slot = self.0.lock().get(&key).cloned()?;
+        Some(slot.lock().await.as_ref()?.stats.clone())
     }
 
     pub(super) fn forget(&self, namespace: &str, matches: impl Fn(&str) -> bool) {
         let mut all = self.0.lock();
         all.retain(|(ns, worker), _| ns != namespace || !matches(worker));
     }
+}
+
+fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats {
+    let sources = health.sources.iter().map(|source| (Role::Source, source));
+    let sinks = health.sinks.iter().map(|sink| (Role::Sink, sink));
+    let stats = |(role, connector): (Role, &ConnectorHealth)| {
+        let name = connector.name.clone();
+        let id = Connector { role, name };
+        // The released worker stays in this state, and counts nothing.
+        let records = connector
+            .events_processed
+            .filter(|_| connector.status != "starting");
+        let records_per_second = last.and_then(|(at, stats)| {
+            let added = records?.checked_sub(stats.get(&id)?.records?)?;
+            Some(added.div_ceil(at.elapsed().as_secs().max(1)))
+        });
+        (
+            id,
+            ConnectorStats {
+                records,
+                records_per_second,
+                lag: connector.lag,
+                retained_wal_bytes: connector.retained_wal_bytes,
+            },
+        )
+    };
+    sources
+        .chain(sinks)
+        .take(MAX_CONNECTORS)
+        .map(stats)
+        .collect()
 }
 
 fn reports(
@@ -142,11 +204,17 @@ fn reports(
                 name: connector.name,
             };
             let errors = connector.errors_count;
+            let has_failed_again = failed.get(&id).is_some_and(|last| last.0 != errors);
             let last = failed.entry(id.clone()).or_insert((0, Instant::now()));
             if errors != last.0 {
                 *last = (errors, Instant::now());
             }
-            let failing = errors > 0 && last.1.elapsed() < FAILURE_WINDOW;
+            let failing = match connector.status.as_str() {
+                "failed" | "unhealthy" => true,
+                // A connector that fails again and again also runs in between.
+                "running" => has_failed_again,
+                _ => errors > 0 && last.1.elapsed() < FAILURE_WINDOW,
+            };
             // Drivers quote the URL that they cannot reach.
             let last_error = connector
                 .last_error
@@ -194,6 +262,30 @@ mod tests {
             Answer::Reported(reports) => reports.get(&id).map(|report| report.failing),
             _ => None,
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throughput_is_measured_between_responses_of_one_container() {
+        let workers = Workers::default();
+        let rate = async |container_id: &str, records| {
+            let mut health = health(0, 9);
+            health.sources[0].status = "running".to_owned();
+            health.sources[0].events_processed = Some(records);
+            tokio::time::advance(TTL).await;
+            workers
+                .ask("ns", "w", container_id, async || Ok(health))
+                .await;
+            workers
+                .stats("ns", "w")
+                .await?
+                .pop_first()?
+                .1
+                .records_per_second
+        };
+        assert_eq!(rate("1", 50).await, None);
+        assert_eq!(rate("1", 2550).await, Some(100));
+        assert_eq!(rate("1", 2551).await, Some(1));
+        assert_eq!(rate("2", 9000).await, None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,13 +6,16 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
-use rivven_fsm::connect::{NewTopic, Object, Step, is_job};
+use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job};
 use rivven_fsm::topic::Cluster;
 use serde_json::{Value, json};
 
 use super::observe::ConnectView;
+use super::render::translate::start_time;
 use crate::api::RivvenConnect;
-use crate::broker::Brokers;
+use crate::api::connectors::StartOffset;
+use crate::broker::{Brokers, Start, commit_start_offsets};
+use crate::k8s::pod;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
@@ -51,6 +54,7 @@ pub(crate) async fn connect_step(
                 (_, outcome) => outcome,
             }
         }
+        Step::CommitStartOffsets { sinks } => start_sinks(connect, view, brokers, sinks).await,
         Step::Apply(object) => apply_connect(executor, view, *object).await,
         Step::DeleteWorker { index, uid } => {
             // Foreground deletion keeps the worker's connectors visible until its pods are gone.
@@ -152,4 +156,50 @@ pub(crate) fn record_rejected_topic(memory: &Memory, cluster: &str, topic: &NewT
         rejected.retain(|_, rejection| !rejection.is_expired());
         rejected.insert(topic.clone(), Rejection::new(why));
     });
+}
+
+async fn start_sinks(
+    connect: &RivvenConnect,
+    view: &ConnectView,
+    brokers: &Brokers,
+    sinks: &[Connector],
+) -> StepResult {
+    let Some(broker) = &view.broker else {
+        return Err(StepError::conflict("no broker runs any more"));
+    };
+    let created = connect
+        .creation_timestamp()
+        .map_or(0, |at| pod::time(&at).timestamp_millis());
+    let (mut count, mut refusals) = (0, Vec::new());
+    for id in sinks {
+        let sink = connect.spec.sinks.iter().find(|sink| sink.name == id.name);
+        let (Some(sink), Some(topics)) = (sink, view.reads.get(id)) else {
+            continue;
+        };
+        let mut deployments = view.observation.workers.iter().flat_map(|w| &w.deployment);
+        let is_running = deployments.any(|deployment| deployment.runs.contains(id));
+        let is_original = connect.metadata.generation == Some(1);
+        let start = |topic: &str, has_offsets: bool| {
+            let is_matched = sink.topics.iter().all(|name| name != topic);
+            let appeared = (is_running || is_original) && (has_offsets || is_matched);
+            match (sink.start_offset, start_time(sink)) {
+                (_, Ok(Some(time))) => Start::At(time.timestamp_millis()),
+                // A topic or partition that appeared after the sink already has records for it.
+                (StartOffset::Latest, _) if appeared => Start::At(created),
+                (StartOffset::Latest, _) => Start::Latest,
+                _ => Start::Earliest,
+            }
+        };
+        match commit_start_offsets(brokers, broker, &sink.consumer_group, topics, start).await {
+            Ok(committed) => count += committed,
+            // A group that the broker refuses must not block other connectors. Its worker is refused
+            // too, and reports that.
+            Err(error) if error.is_refusal() => refusals.push(format!("; none for {id}: {error}")),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(format!(
+        "{count} start offsets committed{}",
+        refusals.concat()
+    ))
 }

@@ -12,7 +12,7 @@ use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind};
 
 use self::execute::connect_step;
-use self::observe::{ConnectView, observe_connect};
+use self::observe::{ConnectView, observe_connect, slots};
 use self::render::risks;
 use crate::api::{Phase, RivvenConnect};
 use crate::k8s::error::ObserveError;
@@ -44,6 +44,7 @@ impl Reconciler for RivvenConnect {
     fn decide(&self, view: &ConnectView, now: DateTime<Utc>) -> Decision<Step> {
         let decision = decide(&view.observation, now);
         let decision = Warning::SINK_LOSES_RECORDS.report(decision, &risks::losses(&self.spec));
+        let decision = Warning::SLOT_KEPT.report(decision, &slots::abandoned(self, &view.slots));
         Warning::CREDENTIALS_IN_SPEC.report(decision, &risks::credentials(&self.spec))
     }
 
@@ -53,7 +54,9 @@ impl Reconciler for RivvenConnect {
         decision: &Decision<Step>,
         now: DateTime<Utc>,
     ) -> Self::Status {
-        status::build(self, &view.observation, decision, now)
+        let mut status = status::build(self, &view.observation, decision, now);
+        status::add_stats(&mut status, view);
+        status
     }
 
     async fn execute(&mut self, ctx: &Context, view: &ConnectView, step: &Step) -> StepResult {

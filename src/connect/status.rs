@@ -4,6 +4,7 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::{Decision, connect};
 
+use super::observe::ConnectView;
 use crate::api::connect::{ConnectorStatus, ConnectorType};
 use crate::api::{BlockedBy, RivvenConnect, RivvenConnectStatus};
 use crate::k8s::remembered;
@@ -102,5 +103,39 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
         errors: report.as_ref().map(|report| report.errors),
         last_error: report.and_then(|report| report.last_error),
         lag,
+        records_per_second: None,
+        replication_slot: None,
+        retained_wal_bytes: None,
+    }
+}
+
+/// Adds what is reported about connectors but decides nothing.
+pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView) {
+    for connector in &mut status.connectors {
+        let role = match connector.type_ {
+            ConnectorType::Source => {
+                connector.replication_slot = view.slots.get(&connector.name).cloned();
+                connect::Role::Source
+            }
+            ConnectorType::Sink => connect::Role::Sink,
+        };
+        let name = connector.name.clone();
+        let Some(stats) = view.stats.get(&connect::Connector { role, name }) else {
+            continue;
+        };
+        // The API server would refuse the whole status for a larger number.
+        let fits = |number: &u64| i64::try_from(*number).is_ok();
+        connector.lag = stats.lag.filter(fits).or(connector.lag);
+        connector.records_per_second = stats.records_per_second.filter(fits);
+        connector.retained_wal_bytes = stats.retained_wal_bytes.filter(fits).map(coarse);
+    }
+}
+
+/// An idle database also writes WAL, which must not cause writes of the status.
+const fn coarse(bytes: u64) -> u64 {
+    if bytes < 16 << 20 {
+        0
+    } else {
+        1 << bytes.ilog2()
     }
 }

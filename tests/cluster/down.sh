@@ -39,5 +39,5 @@ for sandbox in $sandboxes; do ip netns del "$sandbox" 2>/dev/null; done
 ip link del "$LINK" 2>/dev/null
 ip netns del "$NETNS" 2>/dev/null
 find /sys/fs/cgroup/*/"$NETNS"-[0-9]* /sys/fs/cgroup/"$NETNS"-[0-9]* -depth -type d -exec rmdir {} + 2>/dev/null
-rm -rf "$STATE"
+rm -rf "$STATE" "$POSTGRES"
 exit 0

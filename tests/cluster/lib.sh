@@ -9,6 +9,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 BIN=$RIVVEN_BIN STATE=$RIVVEN_STATE
 NETNS=rivven-$RIVVEN_CLUSTER
 LINK=rv-$RIVVEN_CLUSTER
+# The demo's database is not below $STATE, which the user postgres cannot reach.
+POSTGRES=/var/lib/$NETNS-postgres
 HOST_IP=$RIVVEN_SUBNET.1 NODE_IP=$RIVVEN_SUBNET.2
 # Everything runs in one network namespace, entered by nsenter: `ip netns exec` remounts /sys, and kubelet would not
 # find the cgroups.

@@ -35,6 +35,7 @@ mod monitoring;
 mod one_broker;
 mod oracles;
 mod panics;
+mod pipelines;
 mod restore;
 mod retention;
 mod rollout;

@@ -129,9 +129,10 @@ async fn sinks_with_which_the_released_worker_loses_records_are_named() {
     let reported = || condition(&world.status(CONNECTS, "p"), "SinksReliable");
     let message = reported()["message"].to_string();
     println!("{message}");
-    for named in ["sinks[a, b, c]: ", "sinks[d]: ", "sinks[e]: "] {
+    for named in ["sinks[a, b, c]: ", "sinks[d]: "] {
         assert!(message.contains(named), "{message}");
     }
+    assert!(!message.contains("sinks[e"), "{message}");
     assert_eq!(world.warnings("SinkLosesRecords"), 1);
     assert_eq!(world.phase(CONNECTS, "p"), "Ready");
     world.sim.apply(connect(

@@ -265,7 +265,7 @@ fn each_connector_is_told_in_the_workers_keys() {
     );
     assert_eq!(
         told.unwrap()["config"]["include_tables"],
-        json!(["shop.orders"])
+        json!(["shop.orders", "x.shop.orders"])
     );
     let told = of_source(
         json!({ "connector": "http", "http": { "url": "http://x/", "pollIntervalMs": 500 } }),
@@ -439,8 +439,8 @@ fn unsupported_connector_settings_are_refused_by_name() {
         ),
         (
             of_sink(json!({ "startOffset": "timestamp" }), None),
-            NotSupportedByOperator,
-            "startOffset",
+            ConnectorRefused,
+            "startTime",
         ),
         (
             of_sink(
@@ -563,4 +563,51 @@ fn any_connect_comes_through() {
         whole.get() > 100 && refused.get() > 0,
         "{whole:?} {refused:?}"
     );
+}
+
+#[test]
+fn column_rules_are_refused_where_they_could_be_ignored() {
+    let login = secret(&[("host", "h"), ("user", "u"), ("password", "p")]);
+    let accepts = |image: &str, version: &str, config: Value| {
+        let tables = json!([{ "schema": "shop", "table": "orders", "columns": ["id"] }]);
+        let source =
+            source(json!({ "connector": "mysql-cdc", "tables": tables, "config": config }));
+        translate::check_source(&source, image, version).is_ok()
+            && translate::source(&source, image, Some(&login)).is_ok()
+    };
+    assert!(accepts(
+        "mirror:5000/rivven-worker:1@sha256:0",
+        "1",
+        json!({})
+    ));
+    assert!(accepts(RELEASED_IMAGE, "0.0.22", json!({})));
+    assert!(!accepts(RELEASED_IMAGE, "0.1.0", json!({})));
+    assert!(!accepts("rivven-worker/other", "1", json!({})));
+    assert!(!accepts(
+        "rivven-worker",
+        "1",
+        json!({ "include_tables": ["shop.orders"] })
+    ));
+    assert!(!accepts(
+        RELEASED_IMAGE,
+        "0.0.22",
+        json!({ "column_filters": null })
+    ));
+}
+
+#[test]
+fn start_time_needs_a_zone_and_start_offset_timestamp() {
+    let start = |offset, time| of_sink(json!({ "startOffset": offset, "startTime": time }), None);
+    assert!(start("timestamp", "2026-01-05T11:00:00+01:00").is_ok());
+    for (offset, time) in [
+        ("timestamp", "2026-01-05T10:00:00"),
+        ("latest", "2026-01-05T10:00:00Z"),
+    ] {
+        assert!(
+            start(offset, time)
+                .unwrap_err()
+                .message
+                .starts_with("startTime")
+        );
+    }
 }

@@ -146,12 +146,35 @@ impl Cluster {
         if self == Self::Demo {
             return self.load(&images::operator(), &[operator]);
         }
-        let trusted = self.state().join("run/ca-certificates.crt");
-        fs::write(&trusted, certificates::bundle())?;
         let backup = checkout::built("rivven-backup")?;
-        let backup = (backup.as_path(), "/rivven-backup");
-        let trusted = (trusted.as_path(), certificates::FILE);
-        self.load(&images::operator(), &[operator, backup, trusted])
+        self.load(
+            &images::operator(),
+            &[
+                operator,
+                (&backup, "/rivven-backup"),
+                (&self.ca_bundle()?, certificates::FILE),
+            ],
+        )
+    }
+
+    /// Loads the worker's image, and installs what `tests/cluster/lake.sh` runs.
+    pub(crate) fn prepare_pipelines(self) -> Result<()> {
+        tools::minio()?;
+        tools::python()?;
+        let worker = checkout::built("rivven-worker")?;
+        self.load(
+            &images::worker(),
+            &[
+                (&worker, "/rivven-worker"),
+                (&self.ca_bundle()?, certificates::FILE),
+            ],
+        )
+    }
+
+    fn ca_bundle(self) -> Result<PathBuf> {
+        let file = self.state().join("run/ca-certificates.crt");
+        fs::write(&file, certificates::bundle())?;
+        Ok(file)
     }
 
     /// Loads an image that holds these files, each with its place there, unless the cluster has it with

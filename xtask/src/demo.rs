@@ -4,8 +4,8 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
-use std::thread::JoinHandle;
-use std::time::Instant;
+
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -18,19 +18,36 @@ const CLUSTER: Cluster = Cluster::Demo;
 const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 /// Three brokers, which no release can be: these are the test broker.
 const CLUSTERED: &str = "tests/cluster/clustered.yaml";
+const PIPELINE: &str = "deploy/samples/pipeline.yaml";
 const PRODUCER: &str = "tests/cluster/producer.yaml";
 const KILLED: &str = "rivven-clustered-1";
 
-pub(crate) fn run() -> Result<()> {
+pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     let began = Instant::now();
     Cluster::build()?;
     // For later: the first record does not wait for it.
-    let three = in_the_background(|| checkout::build(&["rivvend", "load"]));
+    let later: &[&str] = if with_pipeline {
+        &["rivven-worker"]
+    } else {
+        &["rivvend", "load"]
+    };
+    let built = in_the_background(|| checkout::build(later));
     CLUSTER.up()?;
     install().inspect_err(|_| diagnose())?;
     let watches = [watch("rivvenclusters")?, watch("rivventopics")?];
     let done = one_broker(began)
-        .and_then(|()| three_brokers(three))
+        .and_then(|()| {
+            built
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+        .and_then(|()| {
+            if with_pipeline {
+                pipeline()
+            } else {
+                three_brokers()
+            }
+        })
         .inspect_err(|_| diagnose());
     for mut watch in watches {
         // A watch that ended by itself is no reason to hide how the demo went.
@@ -88,10 +105,7 @@ fn one_broker(began: Instant) -> Result<()> {
 }
 
 /// Three brokers that are one cluster, and what a producer notices of a broker that is killed.
-fn three_brokers(built: JoinHandle<Result<()>>) -> Result<()> {
-    built
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+fn three_brokers() -> Result<()> {
     CLUSTER.load(
         &images::test_broker(),
         &[(&checkout::built("rivvend")?, "/app")],
@@ -137,7 +151,73 @@ fn three_brokers(built: JoinHandle<Result<()>>) -> Result<()> {
     Ok(())
 }
 
-fn apply(file: &str, objects: [&str; 2]) -> Result<()> {
+/// Changes in PostgreSQL, read back from the Parquet files in a bucket.
+fn pipeline() -> Result<()> {
+    const TABLES: &str = "
+        CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY, customer_id int, total numeric, card text);
+        CREATE TABLE IF NOT EXISTS customers (id int PRIMARY KEY, name text, email text);
+        INSERT INTO customers VALUES (1, 'Ada', 'ada@example.com') ON CONFLICT DO NOTHING";
+    const QUERY: &str = r#"SELECT value->>'event_type', value->>'stream', value->>'data' FROM lake ORDER BY "offset""#;
+    CLUSTER.prepare_pipelines()?;
+    let lake = |args: &[&str]| CLUSTER.script("lake.sh")?.args(args).read();
+    let (host, endpoint) = step("starting PostgreSQL and MinIO", || {
+        Ok((lake(&["postgres"])?, lake(&["s3"])?))
+    })?;
+    lake(&["sql", TABLES])?;
+    for (name, entries) in [
+        (
+            "postgres-credentials",
+            format!("database=postgres user=postgres password=shop-secret host={host}"),
+        ),
+        (
+            "s3-credentials",
+            format!("access_key_id=lake-user secret_access_key=lake-secret endpoint={endpoint}"),
+        ),
+    ] {
+        CLUSTER
+            .kubectl()
+            .args(["delete", "secret", name, "--ignore-not-found"])
+            .quiet()?;
+        CLUSTER
+            .kubectl()
+            .args(["create", "secret", "generic", name])
+            .args(
+                entries
+                    .split_whitespace()
+                    .flat_map(|entry| ["--from-literal", entry]),
+            )
+            .quiet()?;
+    }
+    println!("==> applying {PIPELINE}");
+    apply(PIPELINE, ["rivvenconnect/cdc-pipeline"])?;
+    CLUSTER.kubectl().args(["get", "rivvenconnects"]).show()?;
+    // Without files the query fails. An earlier demo may have left some.
+    let read = || lake(&["query", "", QUERY]);
+    let deletes = |rows: &str| rows.matches("delete ").count();
+    let (before, began) = (read().map_or(0, |rows| deletes(&rows)), Instant::now());
+    for statement in [
+        "INSERT INTO orders VALUES (7, 1, 19.90, '4111')",
+        "UPDATE orders SET total = 24.90",
+        "DELETE FROM orders",
+    ] {
+        println!("==> {statement}");
+        lake(&["sql", statement])?;
+    }
+    loop {
+        match read() {
+            Ok(rows) if deletes(&rows) > before => {
+                println!("==> DuckDB reads from the bucket data-lake:\n{rows}");
+                return Ok(());
+            }
+            rows if began.elapsed() > Duration::from_mins(3) => {
+                bail!("changes are missing in the bucket:\n{}", rows?)
+            }
+            _ => std::thread::sleep(Duration::from_secs(1)),
+        }
+    }
+}
+
+fn apply<const N: usize>(file: &str, objects: [&str; N]) -> Result<()> {
     CLUSTER
         .kubectl()
         .args(["apply", "-f"])

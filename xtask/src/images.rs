@@ -21,9 +21,12 @@ pub(crate) fn connect() -> String {
     format!("localhost/rivven-connect:{}", tools::BROKER)
 }
 
-/// The image of a worker of one's own, of this checkout. A connect asks for the tag by its version.
-pub(crate) fn test_worker() -> String {
-    format!("localhost/rivven-test-worker:{}", tools::BROKER)
+/// The image of `rivven-worker`, of this checkout, under the name that the samples use.
+pub(crate) fn worker() -> String {
+    format!(
+        "ghcr.io/hupe1980/rivven-worker:{}",
+        env!("CARGO_PKG_VERSION")
+    )
 }
 
 /// The load generator's image, of this checkout.

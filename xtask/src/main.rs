@@ -33,7 +33,11 @@ struct Cli {
 enum Chore {
     /// The main job: a local Kubernetes, the operator from its chart, a cluster, a topic, a record
     /// written and read.
-    Demo,
+    Demo {
+        /// Instead of three brokers, runs the pipeline from PostgreSQL through a topic to S3.
+        #[arg(long)]
+        pipeline: bool,
+    },
     /// All tests: this is what CI runs.
     Test {
         /// Only the parts whose name contains this.
@@ -110,7 +114,7 @@ fn main() -> ExitCode {
 
 fn run(chore: Chore) -> Result<()> {
     match chore {
-        Chore::Demo => demo::run(),
+        Chore::Demo { pipeline } => demo::run(pipeline),
         Chore::Test { only } => test::run(only.as_deref()),
         Chore::Fuzz { minutes } => fuzz::run(minutes),
         Chore::E2e { names, release } => test::end_to_end::run(&names, release),

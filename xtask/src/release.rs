@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use self::assets::{Assets, BACKUP, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION};
+use self::assets::{Assets, BACKUP, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION, WORKER};
 use crate::shell::{program, step};
 use crate::{generate, paths, tools};
 
@@ -30,15 +30,13 @@ pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>) -> Result<()> {
     for (platform, folder) in built {
         assets.insert(platform.plugin(), plugin(&folder)?);
         if platform.os == "linux" {
-            let image = image::archive(
-                platform.arch,
-                read(&folder.join(OPERATOR))?,
-                read(&folder.join(BACKUP))?,
-            )?;
-            assets.insert(
-                format!("{OPERATOR}-{VERSION}-image-{}.tar", platform.arch),
-                image,
-            );
+            for (name, others) in [(OPERATOR, &[BACKUP][..]), (WORKER, &[])] {
+                let image = image::archive(platform.arch, &folder, name, others)?;
+                assets.insert(
+                    format!("{name}-{VERSION}-image-{}.tar", platform.arch),
+                    image,
+                );
+            }
         }
     }
     assets.insert(
@@ -92,7 +90,7 @@ fn for_all_machines(out: &Path) -> Result<Assets> {
     for name in [OPERATOR, "rivven"] {
         assets.insert(format!("{name}-{VERSION}.tgz"), chart(name, out)?);
     }
-    for name in [OPERATOR, BACKUP, PLUGIN] {
+    for name in [OPERATOR, BACKUP, WORKER, PLUGIN] {
         assets.insert(format!("{name}-{VERSION}.cdx.json"), contents::of(name)?);
     }
     Ok(assets)
@@ -146,7 +144,7 @@ fn build() -> Result<(&'static Platform, PathBuf)> {
                 platform.target,
             ]);
             let build = build.args(
-                [OPERATOR, BACKUP, PLUGIN]
+                [OPERATOR, BACKUP, WORKER, PLUGIN]
                     .iter()
                     .flat_map(|name| ["--package", name]),
             );

@@ -51,6 +51,7 @@ const LOCAL: &str = "kubernetes";
 /// finds it there.
 static GO: Mutex<()> = Mutex::new(());
 static RELEASED: Mutex<()> = Mutex::new(());
+static DEBIAN: Mutex<()> = Mutex::new(());
 static PYTHON: Mutex<()> = Mutex::new(());
 
 /// Builds what later parts of the tests need beside the first ones, with what these leave of the
@@ -62,7 +63,9 @@ pub(crate) fn in_advance() {
         let _ = python();
         let _ = for_cluster();
         let _ = cert_manager();
-        let _ = test_worker();
+        let _ = minio();
+        let _ = mariadb();
+        let _ = connect();
         let _ = network_policies();
     });
 }
@@ -200,10 +203,11 @@ pub(crate) fn sccache() -> Option<PathBuf> {
     (installed.ok()? && program(&sccache).arg("--version").succeeds()).then_some(sccache)
 }
 
-/// Python with an S3 server and a reader of Avro files, for the tests of backups.
+/// Python with an S3 server for the tests of backups, and readers of Avro and Parquet files.
 pub(crate) fn python() -> Result<PathBuf> {
     // `moto[server]` would bring what the other clouds' services need, which takes minutes.
-    const PACKAGES: [&str; 4] = [
+    const PACKAGES: [&str; 5] = [
+        "duckdb==2.0.1",
         "moto[s3]==5.1.22",
         "flask==3.1.3",
         "flask-cors==6.0.5",
@@ -229,35 +233,64 @@ pub(crate) fn python() -> Result<PathBuf> {
     Ok(python)
 }
 
-/// Prometheus and what tests its rules, from Debian's package. Not installed, as it would be
-/// started with the machine.
+/// Prometheus and the program that tests its rules.
 pub(crate) fn prometheus() -> Result<PathBuf> {
-    let root = paths::cache()?.join("prometheus");
-    let bin = root.join("usr/bin");
-    if program(bin.join("promtool")).arg("--version").succeeds() {
-        return Ok(bin);
+    Ok(unpacked("prometheus", &["prometheus"])?.join("usr/bin"))
+}
+
+/// MariaDB, for the tests of the worker.
+pub(crate) fn mariadb() -> Result<PathBuf> {
+    unpacked(
+        "mariadb",
+        &["mariadb-server-core", "liburing2", "libaio1", "libnuma1"],
+    )
+}
+
+/// Unpacks Debian packages. Installed servers would be started with the machine.
+fn unpacked(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    const UNPACK: &str = r#"for file in *.deb; do dpkg-deb --extract "$file" .; rm "$file"; done"#;
+    let _installing = DEBIAN.lock();
+    let root = paths::cache()?.join(name);
+    let stamp = root.join(".unpacked");
+    if fs::read_to_string(&stamp).is_ok_and(|unpacked| unpacked == packages.join(" ")) {
+        return Ok(root);
     }
-    step("unpacking Prometheus", || {
+    step(&format!("unpacking {name}"), || {
         fs::create_dir_all(&root)?;
         program("apt-get").args(["update", "-qq"]).quiet()?;
         program("apt-get")
-            .args(["download", "-qq", "prometheus"])
+            .args(["download", "-qq"])
+            .args(packages)
             .dir(&root)
             .quiet()?;
-        program("bash")
-            .args([
-                "-euc",
-                "dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb",
-            ])
-            .dir(&root)
-            .quiet()
+        program("bash").args(["-euc", UNPACK]).dir(&root).quiet()?;
+        Ok(fs::write(stamp, packages.join(" "))?)
     })?;
-    Ok(bin)
+    Ok(root)
+}
+
+/// MinIO, as the S3 server of pipelines.
+pub(crate) fn minio() -> Result<()> {
+    let (bin, package) = (paths::bin()?, "minio-server=2025.01.20.14.49.07");
+    if ready_made::install(&bin, "minio", &[package], &["minio"])? || bin.join("minio").exists() {
+        return Ok(());
+    }
+    let _building = GO.lock();
+    step("building MinIO", || {
+        program("go")
+            .args([
+                "install",
+                "github.com/minio/minio@RELEASE.2025-01-20T14-49-07Z",
+            ])
+            .env("GOBIN", &bin)
+            .env("CGO_ENABLED", "0")
+            .quiet()
+    })
 }
 
 /// Debian packages that are missing are installed.
 pub(crate) fn packages() -> Result<()> {
-    let _building = GO.lock();
+    let _installing = DEBIAN.lock();
     let missing: Vec<&str> = PACKAGES
         .iter()
         .filter(|(_, file)| !Path::new(file).exists())
@@ -384,23 +417,6 @@ pub(crate) fn connect() -> Result<PathBuf> {
         },
     )?;
     Ok(binary)
-}
-
-/// A worker of one's own, of this checkout, static. What it is made of was built for the released
-/// one, but for itself.
-pub(crate) fn test_worker() -> Result<PathBuf> {
-    connect()?;
-    let _building = RELEASED.lock();
-    step("building the test worker", || {
-        let manifest = paths::root().join("tests/worker/Cargo.toml");
-        let build = program("cargo")
-            .args(["build", "--release", "--locked", "--manifest-path"])
-            .arg(manifest);
-        beside_released(build)?.quiet()
-    })?;
-    Ok(target_of_released()?
-        .join(TARGET)
-        .join("release/rivven-test-worker"))
 }
 
 /// Installs a released program, static, under a folder of its own.

@@ -40,7 +40,12 @@ fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) 
     for target in targets {
         let folder = programs.join(target);
         fs::create_dir_all(&folder).unwrap();
-        for name in ["rivven-operator", "rivven-backup", "kubectl-rivven"] {
+        for name in [
+            "rivven-operator",
+            "rivven-backup",
+            "rivven-worker",
+            "kubectl-rivven",
+        ] {
             let program = folder.join(name);
             fs::write(&program, format!("{name} for {target}")).unwrap();
             fs::set_permissions(program, fs::Permissions::from_mode(permissions)).unwrap();
@@ -108,6 +113,9 @@ fn everything_is_there_and_told_by_its_checksum() {
         format!("rivven-operator-{VERSION}-image-arm64.tar"),
         format!("rivven-operator-{VERSION}.cdx.json"),
         format!("rivven-operator-{VERSION}.tgz"),
+        format!("rivven-worker-{VERSION}-image-amd64.tar"),
+        format!("rivven-worker-{VERSION}-image-arm64.tar"),
+        format!("rivven-worker-{VERSION}.cdx.json"),
     ];
     let others = [
         "SHA256SUMS",

@@ -1,6 +1,7 @@
-//! What has to be written for a connect: first topics, then shared objects, then the workers that
-//! lose connectors, and last the workers that receive them.
+//! What has to be written for a connect: first topics, then start offsets, then shared objects,
+//! then the workers that lose connectors, and last the workers that receive them.
 
+use super::connector::Role;
 use super::observation::{Object, Observation, Worker};
 use super::placement::is_job;
 use super::step::Step;
@@ -39,13 +40,30 @@ pub fn changes(observed: &Observation, missing: &[NewTopic]) -> Vec<Change> {
         .filter(|worker| has_to_go(observed, worker, &drifted));
     let stopping = stopping
         .filter_map(|worker| Some((Step::delete(worker)?, format!("worker {}", worker.index))));
-    let starting = drifted.iter().filter_map(|object| start(observed, *object));
+    let starting: Vec<Change> = drifted
+        .iter()
+        .filter_map(|object| start(observed, *object))
+        .collect();
+    // Before any worker starts, not only the sink's: a source may publish its first records at once.
+    let offsets = start_offsets(observed)
+        .filter(|_| drifted.contains(&Object::ConfigMap) || !starting.is_empty());
     topics
+        .chain(offsets)
         .chain(shared)
         .chain(leftovers)
         .chain(stopping)
         .chain(starting)
         .collect()
+}
+
+/// Brokers that replicate are left out, because only a partition's leader knows its offsets.
+fn start_offsets(observed: &Observation) -> Option<Change> {
+    let placed = observed.placement.runs.values().flatten();
+    let sinks: Vec<_> = placed.filter(|id| id.role == Role::Sink).cloned().collect();
+    let is_standalone =
+        matches!(observed.cluster, Cluster::Ready { replicates, .. } if !replicates);
+    (is_standalone && !sinks.is_empty())
+        .then(|| (Step::CommitStartOffsets { sinks }, "start offsets".into()))
 }
 
 fn drifted(observed: &Observation) -> Vec<Object> {

@@ -487,7 +487,10 @@ fn toward(
 
 /// The decision after a step failed: what to record until the next attempt.
 pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
-    let reason = if matches!(step, Step::CreateTopic { .. }) {
+    let reason = if matches!(
+        step,
+        Step::CreateTopic { .. } | Step::CommitStartOffsets { .. }
+    ) {
         Reason::BrokerRefused
     } else {
         Reason::StepFailed

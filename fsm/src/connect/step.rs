@@ -1,5 +1,6 @@
 //! What the operator may do to a connect, one write at a time.
 
+use super::connector::Connector;
 use super::observation::{Object, Worker};
 use super::topics::NewTopic;
 
@@ -28,6 +29,10 @@ pub enum Step {
         uid: String,
     },
     RemoveFinalizer,
+    /// Commits where these sinks start, in each partition where their group has no offset.
+    CommitStartOffsets {
+        sinks: Vec<Connector>,
+    },
 }
 
 impl Step {
@@ -72,6 +77,7 @@ impl Step {
             Self::DeleteWorker { .. } => "DeleteWorker",
             Self::DeleteObject { .. } => "DeleteObject",
             Self::RemoveFinalizer => "RemoveFinalizer",
+            Self::CommitStartOffsets { .. } => "CommitStartOffsets",
         }
     }
 }

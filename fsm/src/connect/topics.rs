@@ -41,6 +41,12 @@ pub struct Asked {
     pub replication: Option<u32>,
 }
 
+/// `rivven-worker` stores the position of each CDC source in such a topic. Patterns do not match it,
+/// and its records do not expire.
+pub(crate) fn is_checkpoint(topic: &str) -> bool {
+    topic.starts_with("rivven-connect-state.")
+}
+
 impl TopicRules<'_> {
     /// The topic to create, if it is missing.
     pub fn need(&self, topic: &str) -> Option<NewTopic> {
@@ -114,6 +120,7 @@ impl TopicRules<'_> {
         matched: impl IntoIterator<Item = String>,
     ) -> Result<Vec<String>, Cause> {
         let mut read: BTreeSet<String> = matched.into_iter().collect();
+        read.retain(|topic| !is_checkpoint(topic));
         for name in wanted.iter().filter(|wanted| !wanted.contains('*')) {
             self.check(name)?;
             read.insert(name.clone());

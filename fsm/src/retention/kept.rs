@@ -115,6 +115,7 @@ pub fn kept(topic: &str, owner: Owner<'_>, scope: Scope, default: Kept) -> Kept 
     };
     // The broker's own, and what is kept by key: the newest record of a key may be old.
     if topic.starts_with('_')
+        || crate::connect::topics::is_checkpoint(topic)
         || config
             .get("cleanup.policy")
             .is_none_or(|policy| !policy.contains("delete"))

@@ -13,6 +13,7 @@ use super::topics::{check_name, managed_topics, missing_topics, read_by, request
 use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::connect::render::image::is_shipped;
 use crate::connect::render::translate::{self, Translated};
 use crate::k8s::caches::Caches;
 use crate::memory::Memory;
@@ -111,6 +112,12 @@ async fn translate_each(
         )
     };
     let mut sink = |sink: &SinkConnector| {
+        if rules.replicates && sink.start_time.is_some() && !is_shipped(&spec.image) {
+            return Err(Cause::new(
+                Reason::NotSupportedByOperator,
+                "startTime: with brokers that replicate, only rivven-worker starts at a time; set image to it",
+            ));
+        }
         let read = reads
             .entry(sink_id(sink))
             .or_insert(read_by(sink, rules, matched)?);

@@ -6,6 +6,7 @@ mod leftovers;
 mod matching;
 mod objects;
 mod secrets;
+pub(super) mod slots;
 mod topics;
 mod view;
 mod workers;
@@ -31,7 +32,7 @@ use self::workers::{Existing, cached_workers, live_workers, may_run, observe_wor
 use super::render::translate::{self, Translated};
 use super::render::{self};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
-use crate::broker::Brokers;
+use crate::broker::{Brokers, connector_stats};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
@@ -98,6 +99,13 @@ pub(crate) async fn observe_connect(
         redact_output(worker, &values).await;
     }
     drop((secrets, values, permit));
+    for worker in &workers {
+        if matches!(worker.answer, fsm::Answer::Reported(_)) {
+            let name = names::worker(key.name, worker.index);
+            let stats = connector_stats(&observer.brokers, key.namespace, &name).await;
+            view.stats.extend(stats);
+        }
+    }
     view.observation.workers = workers;
     view.observation.lags = sink_lags(&observer.brokers, connect, &view).await;
     Ok(view)
@@ -158,6 +166,8 @@ fn initial_view(
         cluster: spec.cluster_ref.name.clone(),
         token: None,
         reads: BTreeMap::new(),
+        stats: BTreeMap::new(),
+        slots: slots::current(connect, &BTreeMap::new()),
     }
 }
 
@@ -249,6 +259,7 @@ async fn add_desired(
     )
     .await;
 
+    view.slots = slots::current(connect, &translated);
     let config_map = connect_object(
         &observer.caches,
         &observer.reader,

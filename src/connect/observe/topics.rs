@@ -185,10 +185,10 @@ pub(super) fn read_by(
         .iter()
         .filter(|topic| !topic.contains('*'))
         .try_for_each(|topic| check_name(topic))?;
-    rules.read_matched(
-        &sink.topics,
-        matched.get(&sink.name).cloned().unwrap_or_default(),
-    )
+    // A sink that read its own dead letters would reject them for ever.
+    let matched = matched.get(&sink.name).into_iter().flatten().cloned();
+    let matched = matched.filter(|topic| sink.dead_letter_topic.as_ref() != Some(topic));
+    rules.read_matched(&sink.topics, matched)
 }
 
 /// Returns the topics that the included connectors need and that do not exist.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
-use crate::broker::{BrokerAddress, Token};
+use crate::broker::{BrokerAddress, ConnectorStats, Token};
 
 /// The observed state of a connect, and the data that its steps write.
 pub struct ConnectView {
@@ -26,7 +26,10 @@ pub struct ConnectView {
     /// The token of the brokers' admin API, if the cluster replicates.
     pub token: Option<Token>,
     /// The topics that each sink reads.
-    pub(super) reads: BTreeMap<Connector, Vec<String>>,
+    pub(crate) reads: BTreeMap<Connector, Vec<String>>,
+    pub(crate) stats: BTreeMap<Connector, ConnectorStats>,
+    /// The replication slot of each PostgreSQL source, by its name.
+    pub(crate) slots: BTreeMap<String, String>,
 }
 
 /// The desired content of a worker's Secret.

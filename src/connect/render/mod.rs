@@ -1,8 +1,10 @@
 //! Renders the objects of a connect.
 
+pub(super) mod image;
 mod input;
 mod pod;
 pub(crate) mod risks;
+mod tables;
 pub mod text;
 pub mod translate;
 

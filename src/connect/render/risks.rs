@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use super::translate::{RELEASED_IMAGE, is_credential, is_newer};
+use super::image::{RELEASED_IMAGE, is_newer, name};
+use super::translate::is_credential;
 use crate::api::RivvenConnectSpec;
 use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::broker::without_secrets;
@@ -34,12 +35,7 @@ pub(crate) fn credentials(spec: &RivvenConnectSpec) -> Vec<String> {
 /// Names the sinks for which the released worker loses records. Ignores the registry of the image,
 /// because it may be a mirror.
 pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
-    let name = spec
-        .image
-        .rsplit('/')
-        .next()
-        .and_then(|name| name.split([':', '@']).next());
-    if name != RELEASED_IMAGE.rsplit('/').next() || is_newer(&spec.image, &spec.version) {
+    if name(&spec.image) != name(RELEASED_IMAGE) || is_newer(&spec.image, &spec.version) {
         return Vec::new();
     }
     let loss = |has: fn(&SinkConnector) -> bool, what: &str| {
@@ -67,8 +63,13 @@ pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
             "skips records while the receiver is unavailable",
         ),
         loss(
-            |sink| sink.start_offset == StartOffset::Latest,
-            "skips new records of topics with several partitions under startOffset: latest, so set startOffset: earliest",
+            |sink| {
+                sink.s3.as_ref().is_some_and(|s3| {
+                    s3.format.as_deref() == Some("parquet")
+                        && s3.compression.as_deref() == Some("gzip")
+                })
+            },
+            "compresses the whole Parquet file with gzip, so Parquet readers cannot open it",
         ),
     ];
     losses.into_iter().flatten().collect()

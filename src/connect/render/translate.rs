@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use chrono::{DateTime, Utc};
 use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
+pub use super::image::RELEASED_IMAGE;
+use super::image::{USE_SHIPPED, is_newer, is_released, is_shipped};
+use super::tables;
 use super::text::{Node, escaped};
 use crate::api::RivvenConnectSpec;
-use crate::api::common::release;
 use crate::api::connectors::{SinkConnector, SnapshotMode, SourceConnector, StartOffset, Table};
+use crate::broker::topic_config;
 
 /// The data of a Secret, by key.
 pub type SecretData = BTreeMap<String, Vec<u8>>;
@@ -60,10 +64,17 @@ const SINKS: &[&str] = &[
     "sqs",
     "stdout",
 ];
-/// The image of the released worker. Other images may have additional connectors.
-pub const RELEASED_IMAGE: &str = "ghcr.io/hupe1980/rivven-connect";
-/// The latest release that is known to fail at PostgreSQL CDC and at TLS.
-const LAST_TESTED: semver::Version = semver::Version::new(0, 0, 22);
+/// The connectors of `rivven-worker`.
+const SHIPPED_SOURCES: &[&str] = &["datagen", "http", "mysql-cdc", "postgres-cdc"];
+const SHIPPED_SINKS: &[&str] = &[
+    "azure",
+    "azure-blob",
+    "elasticsearch",
+    "gcs",
+    "http-webhook",
+    "s3",
+    "stdout",
+];
 const NUMERIC_KEYS: &[&str] = &["port", "server_id"];
 const MAX_SECRET_KEY_LEN: usize = 253;
 /// The suffixes of credential keys, in lower case and without separators.
@@ -93,20 +104,13 @@ fn refusal(message: impl Into<String>) -> Cause {
     }
 }
 
-fn not_supported(message: impl Into<String>) -> Cause {
-    Cause {
-        reason: Reason::NotSupportedByOperator,
-        message: message.into(),
-    }
-}
-
 /// Translates a source into worker configuration.
 pub fn source(
     source: &SourceConnector,
     image: &str,
     secret: Option<&SecretData>,
 ) -> Result<Translated, Cause> {
-    check_known(&source.connector, SOURCES, image)?;
+    check_known(&source.connector, [SOURCES, SHIPPED_SOURCES], image)?;
     let id = Connector {
         role: Role::Source,
         name: source.name.clone(),
@@ -122,28 +126,8 @@ pub fn source(
         check_routing(pattern)?;
         typed.insert("topic_routing".to_owned(), json!(pattern));
     }
-    let in_cdc = source
-        .postgres_cdc
-        .as_ref()
-        .map(|c| &c.tables)
-        .or(source.mysql_cdc.as_ref().map(|c| &c.tables));
-    let tables = if source.tables.is_empty() {
-        in_cdc
-    } else {
-        Some(&source.tables)
-    };
-    if let Some(tables) = tables.filter(|tables| !tables.is_empty()) {
-        let key = match source.connector.as_str() {
-            "postgres-cdc" => "tables",
-            "mysql-cdc" => "include_tables",
-            _ => {
-                return Err(refusal(
-                    "tables: go with postgres-cdc and mysql-cdc only; take them out",
-                ));
-            }
-        };
-        typed.insert(key.to_owned(), json!(table_names(tables)?));
-    }
+    let tables = tables::config(source, image).map_err(refusal)?;
+    typed.extend(tables.clone());
     source_fields(source, &mut typed)?;
     let (config, variables) =
         config(
@@ -156,9 +140,19 @@ pub fn source(
                 other => other.split('.').collect(),
             },
         )?;
+    let is_overridden =
+        |(key, value): &(String, Value)| config.at(&[key]) != Some(&value.clone().into());
+    if tables::hide_columns(source)
+        && let Some((key, _)) = tables.into_iter().find(is_overridden)
+    {
+        return Err(refusal(format!(
+            "tables: {key} in config or in the Secret would replace columns and columnMasks; remove it there"
+        )));
+    }
     let ends = is_finite(source, &config);
     required(&config, source_needs(&source.connector))?;
-    if source.connector == "postgres-cdc" {
+    // `rivven-worker` checks its settings itself, and fails only the one connector.
+    if source.connector == "postgres-cdc" && !is_shipped(image) {
         check_postgres(&config)?;
     }
     let topic_config = source
@@ -190,36 +184,23 @@ pub fn sink(
     } else {
         sink.connector.as_str()
     };
-    check_known(connector, SINKS, image)?;
+    check_known(connector, [SINKS, SHIPPED_SINKS], image)?;
     let id = Connector {
         role: Role::Sink,
         name: sink.name.clone(),
     };
     let mut typed = Map::new();
-    sink_fields(sink, &mut typed)?;
-    let is_s3 = connector == "s3";
-    let (config, variables) =
-        config(
-            &id,
-            Value::Object(typed),
-            &sink.config,
-            secret,
-            |key| match key {
-                "region" | "endpoint" | "access_key_id" | "secret_access_key" if is_s3 => {
-                    vec!["s3", key]
-                }
-                other => other.split('.').collect(),
-            },
-        )?;
+    let shipped = is_shipped(image);
+    sink_fields(sink, shipped, &mut typed)?;
+    let (config, variables) = config(&id, Value::Object(typed), &sink.config, secret, |key| {
+        secret_path(connector, shipped, key)
+    })?;
     required(&config, sink_needs(connector))?;
-    let start = match sink.start_offset {
-        StartOffset::Latest => "latest",
-        StartOffset::Earliest => "earliest",
-        StartOffset::Timestamp => {
-            return Err(not_supported(
-                "startOffset: timestamp needs a time, for which there is no field; set earliest or latest",
-            ));
-        }
+    let start = match start_time(sink)? {
+        Some(time) if shipped => json!({ "timestamp": time }),
+        // The operator commits the offsets. The released worker would use that of partition 0 for all.
+        Some(_) => json!(StartOffset::Earliest),
+        None => json!(sink.start_offset),
     };
     let mut entry: Node = json!({
         "connector": connector,
@@ -230,6 +211,16 @@ pub fn sink(
         "offset_commit_interval": 1,
     })
     .into();
+    if let Some(topic) = &sink.dead_letter_topic {
+        if !shipped {
+            return Err(refusal(format!(
+                "deadLetterTopic: this worker is not known to use one; {USE_SHIPPED}, or remove the field"
+            )));
+        }
+        topic_config::check_name(topic)
+            .map_err(|why| refusal(format!("deadLetterTopic: {why}")))?;
+        entry.put(&["dead_letter_topic"], json!(topic).into());
+    }
     if let Some(limit) = sink
         .rate_limit
         .as_ref()
@@ -249,26 +240,54 @@ pub fn sink(
     })
 }
 
-/// Returns true for the released image, with any tag or digest.
-fn is_released(image: &str) -> bool {
-    let name = image.split('@').next().unwrap_or_default();
-    name == RELEASED_IMAGE
-        || name
-            .strip_prefix(RELEASED_IMAGE)
-            .is_some_and(|tag| tag.starts_with(':'))
+/// Returns where a key of a sink's Secret goes in its configuration.
+fn secret_path<'a>(connector: &str, shipped: bool, key: &'a str) -> Vec<&'a str> {
+    match (connector, key) {
+        ("s3", "region" | "endpoint" | "access_key_id" | "secret_access_key") => vec!["s3", key],
+        ("s3", "session_token") if shipped => vec!["s3", key],
+        ("gcs", "endpoint" | "service_account_key") if shipped => vec!["gcs", key],
+        ("azure" | "azure-blob", "endpoint" | "account" | "access_key" | "sas_token")
+            if shipped =>
+        {
+            vec!["azure", key]
+        }
+        _ => key.split('.').collect(),
+    }
+}
+
+/// Returns the time at which a sink with `startOffset: timestamp` starts.
+pub(crate) fn start_time(sink: &SinkConnector) -> Result<Option<DateTime<Utc>>, Cause> {
+    const FORM: &str = "a time with its zone, such as 2026-01-05T10:00:00Z";
+    match (sink.start_offset, &sink.start_time) {
+        (StartOffset::Timestamp, Some(time)) => DateTime::parse_from_rfc3339(time.trim())
+            .map(|time| Some(time.to_utc()))
+            .map_err(|_| refusal(format!("startTime: {time:?} is not {FORM}"))),
+        (StartOffset::Timestamp, None) => Err(refusal(format!(
+            "startOffset: timestamp needs startTime; set it to {FORM}"
+        ))),
+        (_, Some(_)) => Err(refusal(
+            "startTime: applies only with startOffset: timestamp; set that, or remove startTime",
+        )),
+        (_, None) => Ok(None),
+    }
 }
 
 /// Refuses settings that crash the released worker with all its connectors, or that it silently
 /// ignores. All were observed on 0.0.22.
 pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Result<(), Cause> {
+    if is_released(image) && is_newer(image, version) && tables::hide_columns(source) {
+        return Err(refusal(format!(
+            "tables: this release of the worker is not known to apply columns or columnMasks; {USE_SHIPPED}, or remove them"
+        )));
+    }
     if !is_released(image) || is_newer(image, version) {
         return Ok(());
     }
     match source.connector.as_str() {
         // The worker parses its connection string as a URL, and the failure ends the process.
-        "postgres-cdc" => Err(refusal(
-            "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would go down, with every connector on it; set image to a worker of yours that can, or take the source out",
-        )),
+        "postgres-cdc" => Err(refusal(format!(
+            "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would go down, with every connector on it; {USE_SHIPPED}, or take the source out"
+        ))),
         "mysql-cdc" => check_mysql(source),
         _ => Ok(()),
     }
@@ -277,14 +296,17 @@ pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Res
 fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
     let cdc = source.mysql_cdc.as_ref();
     let free = |key: &str| source.config.contains_key(key);
-    let tables = !source.tables.is_empty() || cdc.is_some_and(|cdc| !cdc.tables.is_empty());
+    let is_exact = |table: &Table| {
+        let schema = table.schema.as_ref();
+        schema.is_some_and(|schema| !schema.contains('*')) && !table.table.contains('*')
+    };
     let snapshot = cdc
         .and_then(|cdc| cdc.snapshot_mode)
         .is_some_and(|mode| mode != SnapshotMode::Never);
     let lacks = [
         (
-            tables || free("include_tables"),
-            "tables: of a mysql-cdc that names tables, the released worker (0.0.22) publishes nothing; take them out, and name those that are not wanted in config.exclude_tables",
+            !tables::of(source).iter().all(is_exact) || free("include_tables"),
+            "tables: the released worker (0.0.22) publishes nothing for a table without its schema, with a pattern, or in config.include_tables; list each table in tables, with its exact name and schema",
         ),
         (
             source.topic_routing.is_some() || free("topic_routing"),
@@ -298,7 +320,9 @@ fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
     lacks
         .into_iter()
         .find(|(is_set, _)| *is_set)
-        .map_or(Ok(()), |(_, message)| Err(refusal(message)))
+        .map_or(Ok(()), |(_, message)| {
+            Err(refusal(format!("{message}, or {USE_SHIPPED}")))
+        })
 }
 
 /// Returns the settings that the worker does not support. Any of them blocks the whole spec.
@@ -307,54 +331,29 @@ pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
         return Vec::new();
     }
     // The worker has no crypto provider, so it panics and exits with code 0 (observed on 0.0.22).
-    vec![
-        "tls: the released worker (0.0.22) goes down at its first TLS connection; set image to a worker of yours that can, or take tls out".to_owned(),
-    ]
+    vec![format!(
+        "tls: the released worker (0.0.22) goes down at its first TLS connection; {USE_SHIPPED}, or take tls out"
+    )]
 }
 
-/// Returns true if the worker's release is newer than the last tested one.
-pub(super) fn is_newer(image: &str, version: &str) -> bool {
-    let version = semver::Version::parse(release(image, version).trim_start_matches('v'));
-    version.is_ok_and(|version| version > LAST_TESTED)
-}
-
-fn check_known(connector: &str, all: &[&str], image: &str) -> Result<(), Cause> {
-    if is_released(image) && !all.contains(&connector) {
-        return Err(refusal(format!(
-            "connector: the worker has no {connector}; it has {}. An image of your own may have others",
-            all.join(", ")
-        )));
+fn check_known(
+    connector: &str,
+    [released, shipped]: [&[&str]; 2],
+    image: &str,
+) -> Result<(), Cause> {
+    let all = if is_shipped(image) { shipped } else { released };
+    if all.contains(&connector) || !(is_shipped(image) || is_released(image)) {
+        return Ok(());
     }
-    Ok(())
-}
-
-/// Returns the table names. Refuses options that the worker silently ignores, because an ignored
-/// column mask exposes data.
-fn table_names(tables: &[Table]) -> Result<Vec<String>, Cause> {
-    let mut names = Vec::new();
-    for table in tables {
-        let lacks = [
-            (!table.column_masks.is_empty(), "columnMasks"),
-            (!table.columns.is_empty(), "columns"),
-            (table.topic.is_some(), "topic"),
-        ];
-        if let Some((_, field)) = lacks.into_iter().find(|(is_set, _)| *is_set) {
-            return Err(refusal(format!(
-                "tables: the worker has no {field} for a table ({}); take it out{}",
-                table.table,
-                if field == "topic" {
-                    " and set topicRouting"
-                } else {
-                    ""
-                }
-            )));
-        }
-        names.push(table.schema.as_ref().map_or_else(
-            || table.table.clone(),
-            |schema| format!("{schema}.{}", table.table),
-        ));
-    }
-    Ok(names)
+    let remedy = if shipped.contains(&connector) {
+        format!("To run it, {USE_SHIPPED}")
+    } else {
+        "An image of your own may have others".to_owned()
+    };
+    Err(refusal(format!(
+        "connector: the worker has no {connector}; it has {}. {remedy}",
+        all.join(", ")
+    )))
 }
 
 fn source_fields(source: &SourceConnector, typed: &mut Map<String, Value>) -> Result<(), Cause> {
@@ -398,16 +397,24 @@ fn snapshot(mode: Option<SnapshotMode>) -> Value {
     mode.map_or(Value::Null, |mode| json!({ "mode": mode }))
 }
 
-fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(), Cause> {
+fn sink_fields(
+    sink: &SinkConnector,
+    shipped: bool,
+    typed: &mut Map<String, Value>,
+) -> Result<(), Cause> {
     let mut set = |key: &str, value: Value| {
         if !value.is_null() {
             typed.insert(key.to_owned(), value);
         }
     };
-    if sink.elasticsearch.is_some() {
-        return Err(refusal(
-            "elasticsearch: the worker has no such connector; an image of your own may have one by `config`",
-        ));
+    if let Some(elasticsearch) = &sink.elasticsearch {
+        if !shipped {
+            return Err(refusal(format!(
+                "elasticsearch: the operator does not know this worker's settings for it; give them in config, or {USE_SHIPPED}"
+            )));
+        }
+        set("urls", json!(elasticsearch.urls));
+        set("index", json!(elasticsearch.index));
     }
     if sink.connector == "stdout" {
         // Its log is read by programs.
@@ -429,13 +436,17 @@ fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(
         set("batch_size", json!(http.batch_size));
     }
     if let Some(s3) = &sink.s3 {
-        for (field, value, allowed) in [
+        let (formats, compressions): (&[&str], &[&str]) = if shipped {
+            (&["jsonl", "parquet"], &["none", "gzip", "zstd"])
+        } else {
             (
-                "format",
-                &s3.format,
-                &["json", "jsonl", "avro", "csv", "parquet"][..],
-            ),
-            ("compression", &s3.compression, &["none", "gzip"][..]),
+                &["json", "jsonl", "avro", "csv", "parquet"],
+                &["none", "gzip"],
+            )
+        };
+        for (field, value, allowed) in [
+            ("format", &s3.format, formats),
+            ("compression", &s3.compression, compressions),
             (
                 "partitioning",
                 &s3.partitioning,
@@ -447,7 +458,7 @@ fn sink_fields(sink: &SinkConnector, typed: &mut Map<String, Value>) -> Result<(
                 .filter(|value| !allowed.contains(&value.as_str()))
             {
                 return Err(refusal(format!(
-                    "s3.{field}: the worker has no {value}; set one of {}",
+                    "s3.{field}: this worker is not known to write {value}; set one of {}",
                     allowed.join(", ")
                 )));
             }

@@ -4,7 +4,7 @@
 //! A broker is reached while the container of its pod runs in the model. Topics live as long as the
 //! pod's volume; their configuration is lost with each restart, as the released broker loses it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -35,7 +35,14 @@ struct Disk {
     topics: BTreeMap<String, Topic>,
     /// Records, by topic and partition. They stay when their topic is deleted.
     logs: BTreeMap<(String, u32), PartitionLog>,
+    offsets: Offsets,
+    /// The offsets at the last 50th commit, which are those that survive a kill.
+    flushed: Offsets,
+    commits: u64,
 }
+
+/// By group, topic and partition.
+type Offsets = BTreeMap<(String, String, u32), u64>;
 
 /// How many records a segment has.
 const SEGMENT: u64 = 10;
@@ -97,6 +104,8 @@ struct Inner {
     slow: Mutex<BTreeMap<String, Duration>>,
     /// Connectors that fail, as `source/name`, and what their worker says of it.
     failing: Mutex<BTreeMap<String, String>>,
+    /// The reports of connectors on `rivven-worker`, by `source/name`.
+    reports: Mutex<BTreeMap<String, Value>>,
 }
 
 /// All brokers of a model. Clones are the same brokers.
@@ -118,7 +127,26 @@ impl Fleet {
             refused: Mutex::default(),
             slow: Mutex::default(),
             failing: Mutex::default(),
+            reports: Mutex::default(),
         }))
+    }
+
+    /// Returns the offsets of a group in a topic that would survive a kill.
+    pub fn flushed_offsets(&self, group: &str, topic: &str) -> Vec<u64> {
+        let disks = self.0.disks.lock().unwrap();
+        let all = disks.values().flat_map(|disk| &disk.flushed);
+        all.filter(|(of, _)| of.0 == group && of.1 == topic)
+            .map(|(_, offset)| *offset)
+            .collect()
+    }
+
+    /// Sets the entry of a connector in its worker's health.
+    pub fn report(&self, connector: &str, report: Value) {
+        self.0
+            .reports
+            .lock()
+            .unwrap()
+            .insert(connector.to_owned(), report);
     }
 
     pub fn access(&self) -> Access {
@@ -600,7 +628,54 @@ impl Disk {
                 let results = partition_offsets.into_iter().map(delete).collect();
                 Response::RecordsDeleted { topic, results }
             }
-            other => error(format!("not modelled: {other:?}")),
+            other => self.serve_group(other),
+        }
+    }
+
+    fn serve_group(&mut self, request: Request) -> Response {
+        match request {
+            Request::CommitOffset {
+                consumer_group,
+                topic,
+                partition,
+                offset,
+            } => {
+                self.offsets
+                    .insert((consumer_group, topic, partition), offset);
+                self.commits += 1;
+                if self.commits.is_multiple_of(50) {
+                    self.flushed = self.offsets.clone();
+                }
+                Response::OffsetCommitted
+            }
+            Request::GetOffset {
+                consumer_group,
+                topic,
+                partition,
+            } => Response::Offset {
+                offset: self
+                    .offsets
+                    .get(&(consumer_group, topic, partition))
+                    .copied(),
+            },
+            Request::DescribeGroup { consumer_group } => {
+                let mut offsets = HashMap::<String, HashMap<u32, u64>>::new();
+                for ((group, topic, partition), offset) in &self.offsets {
+                    if *group == consumer_group {
+                        offsets
+                            .entry(topic.clone())
+                            .or_default()
+                            .insert(*partition, *offset);
+                    }
+                }
+                Response::GroupDescription {
+                    consumer_group,
+                    offsets,
+                }
+            }
+            other => Response::Error {
+                message: format!("not modelled: {other:?}"),
+            },
         }
     }
 }
@@ -668,6 +743,9 @@ fn worker(connectors: &str, fleet: &Inner) -> String {
             .split(',')
             .filter_map(|id| Some((id, id.strip_prefix(role)?)))
             .map(|(id, name)| {
+                if let Some(report) = fleet.reports.lock().unwrap().get(id) {
+                    return report.clone();
+                }
                 let last = failing.get(id);
                 let errors = u64::from(last.is_some());
                 json!({ "name": name, "status": "starting", "events_processed": 0, "errors_count": errors, "last_error": last })

@@ -6,6 +6,7 @@ mod benchmark;
 mod memory;
 mod mysql;
 mod objects;
+mod operator;
 mod pipeline;
 mod postgres;
 mod program;

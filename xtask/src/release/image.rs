@@ -1,11 +1,13 @@
-//! The operator's image as an archive: in the layout of the Open Container Initiative, with the
+//! An image as an archive: in the layout of the Open Container Initiative, with the
 //! table of contents that older versions of `docker load` read instead.
 
-use anyhow::Result;
+use std::path::Path;
+
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::archive;
-use super::assets::{BACKUP, OPERATOR, REPOSITORY, VERSION};
+use super::assets::{REPOSITORY, VERSION};
 use crate::{certificates, images};
 
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -14,12 +16,19 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
 /// An otherwise empty image with these programs, and with what they trust.
-pub(super) fn archive(arch: &str, operator: Vec<u8>, backup: Vec<u8>) -> Result<Vec<u8>> {
-    let name = format!("ghcr.io/hupe1980/{OPERATOR}:{VERSION}");
-    let mut files = vec![
-        (OPERATOR.to_owned(), 0o755, operator),
-        (BACKUP.to_owned(), 0o755, backup),
-    ];
+pub(super) fn archive(
+    arch: &str,
+    folder: &Path,
+    entrypoint: &str,
+    others: &[&str],
+) -> Result<Vec<u8>> {
+    let name = format!("ghcr.io/hupe1980/{entrypoint}:{VERSION}");
+    let mut files = Vec::new();
+    for program in [entrypoint].iter().chain(others) {
+        let file = folder.join(program);
+        let content = std::fs::read(&file).with_context(|| file.display().to_string())?;
+        files.push(((*program).to_owned(), 0o755, content));
+    }
     // A folder that is not named would be closed to all but root where older versions of Docker
     // unpack it.
     for folder in ["etc/", "etc/ssl/", "etc/ssl/certs/"] {
@@ -34,7 +43,7 @@ pub(super) fn archive(arch: &str, operator: Vec<u8>, backup: Vec<u8>) -> Result<
         "os": "linux",
         "config": {
             "User": images::USER,
-            "Entrypoint": [format!("/{OPERATOR}")],
+            "Entrypoint": [format!("/{entrypoint}")],
             "Labels": { "org.opencontainers.image.source": REPOSITORY, "org.opencontainers.image.licenses": "Apache-2.0" },
         },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{}", archive::sha256(&files))] },

@@ -19,7 +19,8 @@ const ALONE: &str = "alone::";
 /// How many of the others run at a time. Most of their time they wait.
 const SIDE_BY_SIDE: usize = 8;
 /// The files whose tests take minutes begin first, or all would wait for them at the end.
-const LONG: [&str; 4] = [
+const LONG: [&str; 5] = [
+    "pipeline::",
     "storage::",
     "one_broker::",
     "monitoring::",
@@ -28,7 +29,7 @@ const LONG: [&str; 4] = [
 /// The file of clients that are not in the cluster's network.
 const FROM_OUTSIDE: &str = "external::";
 /// The files of those that need workers of connects, which take long to build.
-const WITH_WORKERS: [&str; 2] = ["connect::", "postgres::"];
+const WITH_WORKERS: [&str; 3] = ["connect::", "pipeline::", "postgres::"];
 /// The file that needs network policies to be enforced.
 const WITH_NETWORK_POLICIES: &str = "alone::network_policies::";
 
@@ -98,12 +99,8 @@ pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Resu
     }
     CLUSTER.up_with_test_broker()?;
     if names.iter().any(|name| is_of(&WITH_WORKERS, name)) {
-        for (image, worker) in [
-            (images::connect(), tools::connect()?),
-            (images::test_worker(), tools::test_worker()?),
-        ] {
-            CLUSTER.load(&image, &[(&worker, "/app")])?;
-        }
+        CLUSTER.load(&images::connect(), &[(&tools::connect()?, "/app")])?;
+        CLUSTER.prepare_pipelines()?;
     }
     // Before many ask for them at a time: who makes one that another has just made fails.
     let definitions = CLUSTER

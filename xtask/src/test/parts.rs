@@ -17,6 +17,8 @@ const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
 const WITH_BROKER: [&str; 2] = [CONFORMANCE, "backup"];
 
+const WORKER: &str = "worker";
+
 pub(super) type Part = (&'static str, fn(Show) -> Result<Tally>);
 
 const SIDE_BY_SIDE: &str = "end to end, side by side";
@@ -28,15 +30,7 @@ static SIDE_BY_SIDE_RUNS: Mutex<()> = Mutex::new(());
 
 pub(super) const PARTS: &[Part] = &[
     ("format", |_| {
-        cargo(&["fmt", "--all", "--check"]).show()?;
-        cargo(&[
-            "fmt",
-            "--check",
-            "--manifest-path",
-            "tests/worker/Cargo.toml",
-        ])
-        .show()
-        .map(|()| ONE)
+        cargo(&["fmt", "--all", "--check"]).show().map(|()| ONE)
     }),
     ("build and clippy", |_| lints()),
     (SIDE_BY_SIDE, |show| {
@@ -56,7 +50,7 @@ pub(super) const PARTS: &[Part] = &[
         tally
     }),
     ("tests without a cluster", |show| {
-        let others = [&WITH_BROKER[..], &[E2E]].concat();
+        let others = [&WITH_BROKER[..], &[E2E, WORKER]].concat();
         let tests = tests()?.iter().filter(|test| {
             !is_timeless(test) && !others.iter().any(|other| test.package == package(other))
         });
@@ -81,6 +75,22 @@ pub(super) const PARTS: &[Part] = &[
             }
         };
         run_all(tests, with, show)
+    }),
+    (WORKER, |show| {
+        tools::packages()?;
+        tools::minio()?;
+        for install in [tools::broker, tools::connect, tools::python, tools::mariadb] {
+            install()?;
+        }
+        // Its benchmark compares rates, and its load would delay the cluster's probes.
+        drop(SIDE_BY_SIDE_RUNS.lock());
+        run_all(
+            tests()?
+                .iter()
+                .filter(|test| test.package == package(WORKER)),
+            Test::run,
+            show,
+        )
     }),
     ("alerts and dashboards", |_| monitoring()),
     ("end to end, one at a time", |show| {

@@ -335,6 +335,8 @@ impl ConnectWorld {
             Step::AddFinalizer => self.o.finalizer = true,
             Step::RemoveFinalizer => self.o.finalizer = false,
             Step::CreateTopic { .. } => self.topic = true,
+            Step::CommitStartOffsets { .. } if self.topic => {}
+            Step::CommitStartOffsets { .. } => return Err("offsets before their topic".to_owned()),
             Step::Apply(Object::ConfigMap) => self.ledger = Some(runs),
             Step::Apply(Object::Worker(index)) => {
                 if !self.topic || self.ledger.as_ref() != Some(&runs) {

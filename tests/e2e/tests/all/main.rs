@@ -20,6 +20,7 @@ mod monitoring;
 mod one_broker;
 mod operator;
 mod own_objects;
+mod pipeline;
 mod postgres;
 mod refused;
 mod retention;

@@ -1,5 +1,5 @@
-//! PostgreSQL with logical replication: what the released worker makes of it, and what a worker of
-//! one's own does.
+//! PostgreSQL with logical replication: what the released worker makes of it, and what
+//! `rivven-worker` does.
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -11,12 +11,15 @@ use rivven_operator::api::{Phase, RivvenConnectStatus};
 use rivven_operator::connect::render::translate::RELEASED_IMAGE;
 use serde_json::{Value, json};
 
+pub(crate) const WORKER: &str =
+    concat!("ghcr.io/hupe1980/rivven-worker:", env!("CARGO_PKG_VERSION"));
+
 fn reason(status: &RivvenConnectStatus) -> &str {
     status.reason.as_deref().unwrap_or_default()
 }
 
 /// A database with the table `orders`, a broker, and a Secret by which workers reach the one.
-async fn setting(name: &str) -> Result<(Place, Postgres)> {
+pub(crate) async fn setting(name: &str) -> Result<(Place, Postgres)> {
     let place = Place::new(name).await?;
     let password = r#"s3"c'r$e{t}@:/?%41"#;
     let database = Postgres::start(password).await?;
@@ -123,7 +126,7 @@ async fn every_change_arrives_in_order_while_the_worker_is_killed_and_rolled() -
         .pipeline(
             "own",
             "one",
-            json!({ "image": "localhost/rivven-test-worker", "sources": [source()] }),
+            json!({ "image": WORKER, "sources": [source()] }),
         )
         .await?;
     let ready = |status: &RivvenConnectStatus| status.phase == Some(Phase::Ready);

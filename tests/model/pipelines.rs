@@ -1,0 +1,133 @@
+//! Where sinks start, and what the status says about the connectors of `rivven-worker`.
+
+use serde_json::{Value, json};
+
+use crate::support::broker::{Topic, defaults};
+use crate::support::connects::CONNECTS;
+use crate::support::{World, connect, one_of_each};
+
+const CHECKPOINT: &str = "rivven-connect-state.db.1";
+/// 2001-09-09T01:46:40Z
+const LONG_AGO: i64 = 1_000_000_000_000;
+
+fn create_topic(world: &World, name: &str) {
+    let topic = Topic {
+        partitions: 2,
+        config: defaults(),
+    };
+    world.fleet.put("data-rivven-x-0", name, topic);
+}
+
+async fn apply(world: &World, spec: Value) {
+    world.sim.apply(connect(&spec));
+    world.settle().await.unwrap();
+}
+
+fn sink(start: &str, topic: &str) -> Value {
+    json!({ "name": start, "connector": "stdout", "topics": [topic], "consumerGroup": start, "startOffset": start })
+}
+
+fn postgres(slot: &str) -> Value {
+    let config =
+        json!({ "host": "h", "database": "d", "user": "u", "password": "p", "slot_name": slot });
+    let source =
+        json!({ "name": "db", "connector": "postgres-cdc", "topic": "t", "config": config });
+    json!({ "image": "mirror.example/rivven-worker", "sources": [source] })
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_offsets_are_committed_once_in_every_partition() {
+    let world = one_of_each().await;
+    create_topic(&world, "events");
+    let now = world.sim.now();
+    world
+        .fleet
+        .publish("events", 0, 3, Some(now.timestamp_millis() - 1));
+    world
+        .fleet
+        .publish("events", 1, 2, Some(now.timestamp_millis() - 1));
+    world.fleet.publish("events", 0, 4, None);
+    let starts = ["earliest", "latest", "timestamp"];
+    let mut sinks = starts.map(|start| sink(start, "events"));
+    sinks[2]["startTime"] = json!(now.to_rfc3339());
+    let offsets = || starts.map(|group| world.fleet.flushed_offsets(group, "events"));
+    apply(&world, json!({ "sinks": sinks })).await;
+    assert_eq!(offsets(), [[0, 0], [7, 2], [3, 2]]);
+
+    world.fleet.publish("events", 1, 5, None);
+    sinks[0]["startOffset"] = json!("latest");
+    apply(&world, json!({ "sinks": sinks, "replicas": 3 })).await;
+    assert_eq!(world.phase(CONNECTS, "p"), "Ready");
+    assert_eq!(offsets(), [[0, 0], [7, 2], [3, 2]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn latest_keeps_the_first_records_of_a_topic_that_matches_later() {
+    let world = one_of_each().await;
+    let mut sink = sink("latest", "*");
+    sink["deadLetterTopic"] = json!("rejected");
+    apply(&world, json!({ "image": "rivven-worker", "sinks": [sink] })).await;
+    for topic in ["new", "rejected", CHECKPOINT] {
+        create_topic(&world, topic);
+        world.fleet.publish(topic, 1, 5, None);
+    }
+    world.pass(400).await;
+    assert_eq!(world.fleet.flushed_offsets("latest", "new"), [0, 0]);
+    for unread in ["rejected", CHECKPOINT] {
+        assert!(world.fleet.flushed_offsets("latest", unread).is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn checkpoints_of_sources_do_not_expire() {
+    let world = one_of_each().await;
+    for topic in ["other", CHECKPOINT] {
+        create_topic(&world, topic);
+        world.fleet.publish(topic, 0, 1, Some(LONG_AGO));
+    }
+    world.pass(1500).await;
+    assert!(world.fleet.read("other", 0).0.is_empty());
+    assert_eq!(world.fleet.read(CHECKPOINT, 0).0, [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_shows_state_and_wal_and_is_not_written_for_an_idle_database() {
+    let world = one_of_each().await;
+    apply(&world, postgres("shop")).await;
+    let after = async |state: &str, wal: u64| {
+        let report = json!({ "name": "db", "status": state, "events_processed": 9, "errors_count": 1, "last_error": "no", "retained_wal_bytes": wal });
+        world.fleet.report("source/db", report);
+        world.pass(200).await;
+        world.sim.get(CONNECTS, "default", "p").unwrap()
+    };
+    let idle = after("running", 5000).await;
+    assert_eq!(idle["status"]["phase"], "Ready");
+    assert_eq!(idle["status"]["connectors"][0]["recordsPerSecond"], 0);
+    assert_eq!(after("running", 90_000).await, idle);
+
+    // The count of errors has stood still for minutes.
+    let failed = after("failed", 100 << 20).await;
+    let source = &failed["status"]["connectors"][0];
+    assert_eq!(source["state"], "Failing");
+    assert_eq!(source["replicationSlot"], "shop");
+    assert_eq!(source["retainedWalBytes"], 64 << 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replication_slot_that_is_left_behind_gets_a_warning() {
+    let world = one_of_each().await;
+    let warnings = || world.warnings("ReplicationSlotKept");
+    apply(&world, postgres("first")).await;
+    assert_eq!(warnings(), 0);
+    apply(&world, postgres("second")).await;
+    assert_eq!(warnings(), 1);
+    apply(&world, json!({ "sources": [] })).await;
+    assert_eq!(warnings(), 2);
+    apply(&world, postgres("third")).await;
+    world
+        .sim
+        .delete(CONNECTS, "default", "p", &json!({}))
+        .unwrap();
+    world.settle().await.unwrap();
+    assert_eq!(warnings(), 3);
+}

@@ -11,7 +11,7 @@ use rivven_fsm::{Decision, Kind};
 
 use self::execute::{backup_step, record_success};
 use self::observe::{BackupView, observe_backup};
-use crate::api::{Phase, RivvenBackup};
+use crate::api::RivvenBackup;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::poll_progress;
 use crate::k8s::key::identity;
@@ -37,10 +37,6 @@ impl Reconciler for RivvenBackup {
     fn cluster(&self) -> Option<(&str, &str)> {
         let namespace = self.metadata.namespace.as_deref()?;
         Some((namespace, &self.spec.cluster_ref.name))
-    }
-
-    fn phase(status: &Self::Status) -> Option<Phase> {
-        status.phase
     }
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {

@@ -23,6 +23,7 @@ use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, r
 use crate::k8s::key::identity;
 use crate::k8s::ownership::{compare_object, is_controlled};
 use crate::k8s::pod;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
@@ -97,11 +98,7 @@ pub(crate) async fn observe_backup(
 
     let progress = read_progress(&observer.brokers, runs.running.as_deref()).await;
     let mut observation = fsm::Observation {
-        recorded: backup
-            .status
-            .as_ref()
-            .and_then(|status| status.phase)
-            .map(Into::into),
+        recorded: backup.phase(),
         deletion: backup.metadata.deletion_timestamp.is_some(),
         requested: fsm::RequestedSpec {
             suspended: spec.suspend,

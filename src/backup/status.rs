@@ -6,7 +6,7 @@ use rivven_fsm::{Decision, backup};
 
 use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, kubernetes_time, percent};
+use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 
 /// Builds the status of a backup. `next` is the start time of the next run.
 pub fn build(
@@ -16,7 +16,7 @@ pub fn build(
     decision: &Decision<backup::Step>,
     now: DateTime<Utc>,
 ) -> RivvenBackupStatus {
-    let (before, last) = (object.status.as_ref(), seen.last());
+    let last = seen.last();
     let last = last.as_ref();
     RivvenBackupStatus {
         phase: Some(decision.phase.into()),
@@ -30,12 +30,7 @@ pub fn build(
         records: last.map(|last| last.records),
         bytes: last.map(|last| last.bytes),
         gaps: last.map(|last| last.gaps),
-        conditions: conditions(
-            decision,
-            before.map_or(&[], |s| s.conditions.as_slice()),
-            object.metadata.generation,
-            &kubernetes_time(now),
-        ),
+        conditions: new_conditions(object, decision, now),
         blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
         remembered: remembered::of(object.annotations()),
     }

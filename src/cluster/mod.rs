@@ -23,7 +23,7 @@ use self::execute::cluster_step;
 use self::observe::conditions::{not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
 use self::observe::{ClusterView, observe_cluster};
-use crate::api::{Phase, RivvenCluster};
+use crate::api::RivvenCluster;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
@@ -47,10 +47,6 @@ impl Reconciler for RivvenCluster {
     const OWNER_LABEL: Option<&str> = Some(names::CLUSTER);
     type Observed = Observed;
     type Step = Step;
-
-    fn phase(status: &Self::Status) -> Option<Phase> {
-        status.phase
-    }
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let observer = &ctx.observer;

@@ -12,7 +12,7 @@ use crate::api::{
     BlockedBy, BrokerStatus, PlannedStep, RivvenCluster, RivvenClusterStatus, VolumeStatus,
 };
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, kubernetes_time};
+use crate::k8s::write::status::new_conditions;
 use crate::names;
 
 /// The status of a cluster.
@@ -22,7 +22,6 @@ pub fn build(
     decision: &Decision<cluster::Step>,
     now: DateTime<Utc>,
 ) -> RivvenClusterStatus {
-    let before = object.status.as_ref();
     let name = object.name_any();
     let is_desired = |b: &Broker| b.ordinal < seen.replicas;
     let brokers: Vec<BrokerStatus> = seen
@@ -64,12 +63,7 @@ pub fn build(
         }),
         version: (!versions.is_empty()).then(|| versions.into_iter().collect::<Vec<_>>().join(",")),
         storage: capacity.map(quantity),
-        conditions: conditions(
-            decision,
-            before.map_or(&[], |s| s.conditions.as_slice()),
-            object.metadata.generation,
-            &kubernetes_time(now),
-        ),
+        conditions: new_conditions(object, decision, now),
         brokers: brokers
             .into_iter()
             .filter(|b| exists || b.volume.is_some())

@@ -65,7 +65,7 @@ pub mod observe {
     }
 
     pub mod compare {
-        pub use super::ours::APART;
+        pub use crate::k8s::compare::MANAGED_SEPARATELY as APART;
         pub use crate::k8s::compare::{
             DESIRED_HASH, hash, is_current, is_stale as is_behind, was_changed_by_others,
             was_written,

@@ -35,14 +35,8 @@ pub(crate) async fn connect_step(
         _ => executor.ensure_sole_leader().await?,
     }
     match step {
-        Step::AddFinalizer => executor
-            .set_finalizer(connect, true)
-            .await
-            .map(|()| "finalizer added".to_owned()),
-        Step::RemoveFinalizer => executor
-            .set_finalizer(connect, false)
-            .await
-            .map(|()| "finalizer removed".to_owned()),
+        Step::AddFinalizer => executor.set_finalizer(connect, true).await,
+        Step::RemoveFinalizer => executor.set_finalizer(connect, false).await,
         Step::CreateTopic { topic, assignments } => {
             let outcome = create_topic(view, brokers, topic, assignments).await;
             match (&view.observation.cluster, outcome) {

@@ -14,7 +14,7 @@ use rivven_fsm::{Decision, Kind};
 use self::execute::connect_step;
 use self::observe::{ConnectView, observe_connect, slots};
 use self::render::risks;
-use crate::api::{Phase, RivvenConnect};
+use crate::api::RivvenConnect;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
@@ -31,10 +31,6 @@ impl Reconciler for RivvenConnect {
     fn cluster(&self) -> Option<(&str, &str)> {
         let namespace = self.metadata.namespace.as_deref()?;
         Some(self.spec.cluster_ref.target(namespace))
-    }
-
-    fn phase(status: &Self::Status) -> Option<Phase> {
-        status.phase
     }
 
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<ConnectView, ObserveError> {

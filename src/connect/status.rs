@@ -8,7 +8,7 @@ use super::observe::ConnectView;
 use crate::api::connect::{ConnectorStatus, ConnectorType};
 use crate::api::{BlockedBy, RivvenConnect, RivvenConnectStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, kubernetes_time};
+use crate::k8s::write::status::new_conditions;
 use crate::names;
 
 /// Label that Kubernetes puts on the pods of Jobs.
@@ -21,7 +21,6 @@ pub fn build(
     decision: &Decision<connect::Step>,
     now: DateTime<Utc>,
 ) -> RivvenConnectStatus {
-    let before = object.status.as_ref();
     let name = object.name_any();
     let states = connect::states(seen);
     let count = |state| {
@@ -55,12 +54,7 @@ pub fn build(
         ready: Some(format!("{up}/{}", seen.placement.runs.len())),
         running: Some(format!("{running}/{}", states.len() - completed)),
         selector: Some(pairs.collect::<Vec<_>>().join(",")),
-        conditions: conditions(
-            decision,
-            before.map_or(&[], |s| s.conditions.as_slice()),
-            object.metadata.generation,
-            &kubernetes_time(now),
-        ),
+        conditions: new_conditions(object, decision, now),
         connectors: states
             .into_iter()
             .map(|state| connector(seen, state))
@@ -120,14 +114,14 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView) {
             ConnectorType::Sink => connect::Role::Sink,
         };
         let name = connector.name.clone();
-        let Some(stats) = view.stats.get(&connect::Connector { role, name }) else {
+        let Some(figures) = view.stats.get(&connect::Connector { role, name }) else {
             continue;
         };
         // The API server would refuse the whole status for a larger number.
         let fits = |number: &u64| i64::try_from(*number).is_ok();
-        connector.lag = stats.lag.filter(fits).or(connector.lag);
-        connector.records_per_second = stats.records_per_second.filter(fits);
-        connector.retained_wal_bytes = stats.retained_wal_bytes.filter(fits).map(coarse);
+        connector.lag = figures.lag.filter(fits).or(connector.lag);
+        connector.records_per_second = figures.records_per_second.filter(fits);
+        connector.retained_wal_bytes = figures.retained_wal_bytes.filter(fits).map(coarse);
     }
 }
 

@@ -49,14 +49,8 @@ pub fn is_stale(desired: &Value, live: &Value) -> bool {
 
 /// Hashes a desired object to 16 hex digits. Maps are ordered, so equal objects have equal hashes.
 pub fn hash(desired: &Value) -> String {
-    Sha256::digest(comparable(desired).to_string().as_bytes())
-        .iter()
-        .take(8)
-        .fold(String::with_capacity(16), |mut hex, byte| {
-            use std::fmt::Write;
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+    let digest = Sha256::digest(comparable(desired).to_string());
+    format!("{digest:.16x}")
 }
 
 /// Returns whether the live object is up to date. `desired` has no hash annotation itself.

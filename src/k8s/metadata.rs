@@ -94,18 +94,10 @@ pub(crate) fn of_pods(
 
 /// Hashes `parts` to 16 hex digits.
 pub(crate) fn hash(parts: &[&[u8]]) -> String {
-    use std::fmt::Write;
     let mut digest = Sha256::new();
     for part in parts {
         digest.update(u64::try_from(part.len()).unwrap_or_default().to_be_bytes());
         digest.update(part);
     }
-    digest
-        .finalize()
-        .iter()
-        .take(8)
-        .fold(String::with_capacity(16), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+    format!("{:.16x}", digest.finalize())
 }

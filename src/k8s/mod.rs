@@ -19,5 +19,6 @@ pub(crate) mod read;
 pub(crate) mod read_cache;
 pub(crate) mod redact;
 pub(crate) mod remembered;
+pub(crate) mod status;
 pub(crate) mod write;
 pub(crate) mod written;

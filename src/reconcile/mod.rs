@@ -78,7 +78,7 @@ struct Run<'a, K> {
 
 impl<'a, K: Reconciler> Run<'a, K> {
     fn new(ctx: &'a Context, object: K, reading: Reading) -> Self {
-        let phase = object.status().and_then(K::phase).map(Into::into);
+        let phase = object.phase();
         Self {
             ctx,
             object,

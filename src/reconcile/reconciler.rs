@@ -14,6 +14,7 @@ use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::{Namespaced, identity};
 use crate::k8s::read::Reading;
+use crate::k8s::status::CommonStatus;
 use crate::k8s::write::error::StepResult;
 use crate::observer::Observer;
 
@@ -27,7 +28,12 @@ pub(crate) struct Pass {
 
 /// The methods are in the order in which the loop calls them.
 pub(crate) trait Reconciler:
-    Namespaced + HasStatus<Status: Default + Serialize + Send + Sync> + Send + Sync + 'static
+    Namespaced
+    + CommonStatus
+    + HasStatus<Status: Default + Serialize + Send + Sync>
+    + Send
+    + Sync
+    + 'static
 {
     const KIND: Kind;
     /// The label whose value names the object on the objects that it owns.
@@ -39,8 +45,6 @@ pub(crate) trait Reconciler:
     fn cluster(&self) -> Option<(&str, &str)> {
         None
     }
-
-    fn phase(status: &Self::Status) -> Option<crate::api::Phase>;
 
     fn observe(
         &self,

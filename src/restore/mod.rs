@@ -11,7 +11,7 @@ use rivven_fsm::{Decision, Kind};
 
 use self::execute::restore_step;
 use self::observe::{RestoreView, observe_restore};
-use crate::api::{Phase, RivvenRestore};
+use crate::api::RivvenRestore;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::poll_progress;
 use crate::k8s::write::error::StepResult;
@@ -33,10 +33,6 @@ impl Reconciler for RivvenRestore {
     fn cluster(&self) -> Option<(&str, &str)> {
         let namespace = self.metadata.namespace.as_deref()?;
         Some((namespace, &self.spec.cluster_ref.name))
-    }
-
-    fn phase(status: &Self::Status) -> Option<Phase> {
-        status.phase
     }
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {

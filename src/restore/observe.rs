@@ -19,6 +19,7 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::pod;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
@@ -54,11 +55,7 @@ pub(crate) async fn observe_restore(
         .get(names::LAST_RESTORE)
         .and_then(|noted| serde_json::from_str(noted).ok());
     let mut observation = fsm::Observation {
-        recorded: restore
-            .status
-            .as_ref()
-            .and_then(|status| status.phase)
-            .map(Into::into),
+        recorded: restore.phase(),
         deletion: restore.metadata.deletion_timestamp.is_some(),
         requested: fsm::RequestedSpec {
             what: render::fingerprint(spec),

@@ -6,7 +6,7 @@ use rivven_fsm::{Decision, restore};
 
 use crate::api::{BlockedBy, RivvenRestore, RivvenRestoreStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, kubernetes_time, percent};
+use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 
 /// The status of a restore into a running cluster.
 pub fn build(
@@ -16,7 +16,7 @@ pub fn build(
     decision: &Decision<restore::Step>,
     now: DateTime<Utc>,
 ) -> RivvenRestoreStatus {
-    let (before, done) = (object.status.as_ref(), seen.done());
+    let done = seen.done();
     RivvenRestoreStatus {
         phase: Some(decision.phase.into()),
         reason: Some(decision.reason.as_str().to_owned()),
@@ -27,12 +27,7 @@ pub fn build(
         written: done.map(|done| done.written),
         there: done.map(|done| done.there),
         headers_lost: done.map(|done| done.headers_lost),
-        conditions: conditions(
-            decision,
-            before.map_or(&[], |s| s.conditions.as_slice()),
-            object.metadata.generation,
-            &kubernetes_time(now),
-        ),
+        conditions: new_conditions(object, decision, now),
         blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
         remembered: remembered::of(object.annotations()),
     }

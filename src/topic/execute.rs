@@ -33,7 +33,7 @@ pub(crate) async fn topic_step(
             return executor
                 .set_finalizer(topic, false)
                 .await
-                .map(|()| format!("finalizer removed: {}", reason.meaning().trim()));
+                .map(|removed| format!("{removed}: {}", reason.meaning().trim()));
         }
         Step::Claim { cluster_uid } => {
             claim_topic(executor, topic, cluster_uid).await?;

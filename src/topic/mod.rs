@@ -11,7 +11,7 @@ use rivven_fsm::{Decision, Kind};
 
 use self::execute::topic_step;
 use self::observe::{TopicView, observe_topic};
-use crate::api::{Phase, RivvenTopic};
+use crate::api::RivvenTopic;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
@@ -23,10 +23,6 @@ impl Reconciler for RivvenTopic {
     const OWNER_LABEL: Option<&str> = None;
     type Observed = TopicView;
     type Step = Step;
-
-    fn phase(status: &Self::Status) -> Option<Phase> {
-        status.phase
-    }
 
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<TopicView, ObserveError> {
         Ok(observe_topic(&ctx.observer, self, pass.phase).await)

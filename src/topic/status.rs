@@ -7,7 +7,7 @@ use rivven_fsm::topic::{self, Cluster, Reported};
 
 use crate::api::{BlockedBy, RivvenTopic, RivvenTopicStatus};
 use crate::k8s::remembered;
-use crate::k8s::write::status::{conditions, kubernetes_time};
+use crate::k8s::write::status::new_conditions;
 
 /// The status of a topic.
 pub fn build(
@@ -23,12 +23,7 @@ pub fn build(
         message: Some(decision.message.clone()),
         observed_generation: object.metadata.generation,
         topic_name: Some(seen.requested.topic.clone()),
-        conditions: conditions(
-            decision,
-            before.map_or(&[], |s| s.conditions.as_slice()),
-            object.metadata.generation,
-            &kubernetes_time(now),
-        ),
+        conditions: new_conditions(object, decision, now),
         blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
         topic_labels: object.spec.topic_labels.clone(),
         remembered: remembered::of(object.annotations()),

@@ -327,7 +327,7 @@ fn each_connector_is_told_in_the_workers_keys() {
 
 #[test]
 fn unsupported_connector_settings_are_refused_by_name() {
-    use Reason::{ConnectorRefused, NotSupportedByOperator};
+    use Reason::ConnectorRefused;
     let login = secret(&[
         ("host", "db"),
         ("database", "shop"),

@@ -73,15 +73,9 @@ async fn run_step(
                 let annotations = cluster.annotations_mut();
                 annotations.insert(names::CLIENTS.to_owned(), "named".to_owned());
             }
-            executor
-                .set_finalizer(&cluster, true)
-                .await
-                .map(|()| "finalizer added".to_owned())
+            executor.set_finalizer(&cluster, true).await
         }
-        Step::RemoveFinalizer => executor
-            .set_finalizer(cluster, false)
-            .await
-            .map(|()| "finalizer removed".to_owned()),
+        Step::RemoveFinalizer => executor.set_finalizer(cluster, false).await,
         Step::Apply(object) => apply_object(executor, view, *object).await,
         Step::DeleteObject { object, uid } => {
             delete_owned(executor, view.live.get(object), uid).await

@@ -58,6 +58,7 @@ use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_brokers;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
@@ -206,11 +207,7 @@ fn build_view(
     let (certificate, closed) = (&chosen.certificate, stored.closed);
     let observation = fsm::Observation {
         seen_at: now,
-        recorded: cluster
-            .status
-            .as_ref()
-            .and_then(|status| status.phase)
-            .map(Into::into),
+        recorded: cluster.phase(),
         deletion,
         finalizer: stored.has_finalizer(),
         paused: cluster.spec.paused,

@@ -39,6 +39,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_finalizer, is_foreign};
 use crate::k8s::pod;
 use crate::k8s::read::Reading;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::cluster_ref::resolve_cluster;
@@ -137,11 +138,7 @@ fn initial_view(
         not_allowed: settings.allowed.refused_of_connect(spec),
     };
     let observation = fsm::Observation {
-        recorded: connect
-            .status
-            .as_ref()
-            .and_then(|status| status.phase)
-            .map(Into::into),
+        recorded: connect.phase(),
         deletion: connect.metadata.deletion_timestamp.as_ref().map(pod::time),
         finalizer: has_finalizer(connect),
         paused: spec.paused,

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::image::{RELEASED_IMAGE, is_newer, name};
 use super::translate::is_credential;
 use crate::api::RivvenConnectSpec;
-use crate::api::connectors::{SinkConnector, StartOffset};
+use crate::api::connectors::SinkConnector;
 use crate::broker::without_secrets;
 
 const MAX_REPORTED_FIELDS: usize = 10;

@@ -6,7 +6,7 @@ use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions, Pr
 use kube::core::Request;
 use serde_json::{Value, json};
 
-use super::error::StepError;
+use super::error::{StepError, StepResult};
 use super::executor::Executor;
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::key::Namespaced;
@@ -90,7 +90,7 @@ impl Executor {
         &self,
         object: &K,
         present: bool,
-    ) -> Result<(), StepError> {
+    ) -> StepResult {
         self.ensure_leader()?;
         let mut finalizers: Vec<String> = object
             .finalizers()
@@ -120,9 +120,11 @@ impl Executor {
         // The object in the response may be malformed.
         match self.client.request::<Shallow>(request).await {
             // Somebody else removed the last finalizer, and the object is already gone.
-            Err(kube::Error::Api(status)) if status.code == 404 && !present => Ok(()),
-            done => Ok(done.map(drop)?),
+            Err(kube::Error::Api(status)) if status.code == 404 && !present => {}
+            done => drop(done?),
         }
+        let change = if present { "added" } else { "removed" };
+        Ok(format!("finalizer {change}"))
     }
 }
 

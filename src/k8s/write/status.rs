@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use super::error::StepError;
 use super::executor::Executor;
 use crate::k8s::caches::shallow::Shallow;
+use crate::k8s::status::CommonStatus;
 
 /// The maximum length of a string in a status. The API server rejects objects over 1.5 MiB, and
 /// then no step would run, because the status is written first.
@@ -137,6 +138,15 @@ fn merge_patch(before: &Value, after: &Value) -> Value {
 
 pub(crate) fn percent(done: u8) -> String {
     format!("{done}%")
+}
+
+pub(crate) fn new_conditions<S>(
+    object: &impl CommonStatus,
+    decision: &Decision<S>,
+    now: DateTime<Utc>,
+) -> Vec<Condition> {
+    let (before, generation) = (object.conditions(), object.meta().generation);
+    conditions(decision, before, generation, &kubernetes_time(now))
 }
 
 #[cfg(test)]

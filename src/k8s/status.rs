@@ -1,0 +1,28 @@
+//! The fields that the statuses of all kinds have.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::Resource;
+use rivven_fsm::Phase;
+
+use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+
+pub(crate) trait CommonStatus: Resource {
+    fn phase(&self) -> Option<Phase>;
+    fn conditions(&self) -> &[Condition];
+}
+
+macro_rules! common_status {
+    ($($kind:ty),+) => {$(
+        impl CommonStatus for $kind {
+            fn phase(&self) -> Option<Phase> {
+                Some(self.status.as_ref()?.phase?.into())
+            }
+
+            fn conditions(&self) -> &[Condition] {
+                self.status.as_ref().map_or(&[], |status| &status.conditions)
+            }
+        }
+    )+};
+}
+
+common_status! { RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic }

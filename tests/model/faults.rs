@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::cluster::Clustered;
-use crate::support::{World, cluster, pods, status, topic, until};
+use crate::support::{World, change, cluster, pods, status, topic, until};
+use rivven_sim::{Fault, Matcher, Verb};
 use serde_json::{Value, json};
 
 async fn serving() -> World<Clustered> {
@@ -127,4 +128,25 @@ async fn a_controller_that_does_not_hand_over_is_told_and_not_restarted() {
     world.fleet.fault(&leader, &json!({ "clear": true })).await;
     until(&world, "rolled", |status| status["reason"] == "AsWanted").await;
     assert_ne!(uid(&world), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_step_counts_the_exit_from_ready_once() {
+    let mut world: World = World::new(1);
+    let session = world.start(|_| {});
+    world.sim.apply(cluster(&json!({ "replicas": 1 })));
+    world.settle().await.unwrap();
+    let updates = || Matcher {
+        verb: Some(Verb::Update),
+        ..Matcher::plural("statefulsets")
+    };
+    (1..=100).for_each(|nth| session.on(updates(), nth, Fault::Answer(403)));
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    until(&world, "failed", |status| status["reason"] == "StepFailed").await;
+    let metrics = world.metrics.encode().unwrap();
+    let exits = metrics
+        .lines()
+        .filter(|line| line.contains(r#"from="Ready""#));
+    let counts = exits.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok());
+    assert_eq!(counts.sum::<u32>(), 1, "{metrics}");
 }

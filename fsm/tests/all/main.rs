@@ -11,6 +11,7 @@ mod seed;
 
 mod connects;
 mod deleted_claims;
+mod execution;
 mod filling;
 mod floors;
 mod free_disk;

@@ -1,0 +1,35 @@
+//! What may run after a step that did not succeed, and what needs a live read.
+
+use rivven_fsm::cluster::{Object, Step};
+use rivven_fsm::{StepRules, backup, connect, restore};
+
+#[test]
+fn a_rejected_expansion_stops_no_broker_and_blocks_nothing_else() {
+    let scale = |replicas| Step::Scale {
+        uid: String::new(),
+        replicas,
+    };
+    assert!(!scale(0).runs_after_rejection());
+    assert!(scale(1).runs_after_rejection());
+    assert!(Step::Apply(Object::ConfigMap).runs_after_rejection());
+}
+
+#[test]
+fn external_access_is_applied_after_a_failure_and_brokers_are_not_changed() {
+    assert!(Step::Apply(Object::Ingress).runs_after_failure());
+    assert!(!Step::Apply(Object::StatefulSet).runs_after_failure());
+}
+
+#[test]
+fn no_worker_starts_without_its_topics_and_start_offsets() {
+    let start = connect::Step::Apply(connect::Object::Worker(0));
+    assert!(!start.runs_after_rejection() && !start.runs_after_failure());
+}
+
+#[test]
+fn work_that_must_not_run_twice_is_not_decided_from_caches() {
+    assert!(connect::Step::Apply(connect::Object::Worker(0)).needs_live_read());
+    assert!(backup::Step::Apply(backup::Object::Job).needs_live_read());
+    assert!(restore::Step::Apply.needs_live_read());
+    assert!(!backup::Step::Apply(backup::Object::CronJob).needs_live_read());
+}

@@ -1,27 +1,37 @@
 # The operator's image, for the architecture that it is built on: docker build -t rivven-operator .
 # The worker's image: docker build -t rivven-worker --target worker .
-FROM rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082 AS build
+FROM rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082 AS source
 WORKDIR /source
 COPY . .
+ENV RUSTFLAGS="-C target-feature=+crt-static"
+
+FROM source AS build
 # What was compiled is kept between builds. The crates of this repository are compiled each time: cargo recognizes changes by time,
 # and the files of another branch may be older than what was made of this one.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
-    touch backup/src/lib.rs backup/src/main.rs fsm/src/lib.rs src/lib.rs src/main.rs worker/src/main.rs && \
+    touch backup/src/lib.rs backup/src/main.rs fsm/src/lib.rs src/lib.rs src/main.rs && \
     target="$(rustc --print host-tuple)" && \
-    RUSTFLAGS="-C target-feature=+crt-static" \
-      cargo build --release --locked --package rivven-operator --package rivven-backup --package rivven-worker \
-        --target "$target" --target-dir "/target/$target" && \
-    cd "/target/$target/$target/release" && cp rivven-operator rivven-backup rivven-worker /
+    cargo build --release --locked --package rivven-operator --package rivven-backup \
+      --target "$target" --target-dir "/target/$target" && \
+    cd "/target/$target/$target/release" && cp rivven-operator rivven-backup /
+
+FROM source AS build-worker
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/target \
+    touch worker/src/main.rs && \
+    target="$(rustc --print host-tuple)" && \
+    cargo build --release --locked --package rivven-worker --target "$target" --target-dir "/target/$target" && \
+    cp "/target/$target/$target/release/rivven-worker" /
 
 FROM scratch AS base
 LABEL org.opencontainers.image.source=https://github.com/hupe1980/rivven-operator
 LABEL org.opencontainers.image.licenses=Apache-2.0
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=source /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER 65532:65532
 
 FROM base AS worker
-COPY --from=build /rivven-worker /
+COPY --from=build-worker /rivven-worker /
 ENTRYPOINT ["/rivven-worker"]
 
 FROM base

@@ -131,3 +131,18 @@ async fn a_replication_slot_that_is_left_behind_gets_a_warning() {
     world.settle().await.unwrap();
     assert_eq!(warnings(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_source_on_the_same_slot_is_refused_and_the_first_keeps_running() {
+    let (world, mut spec) = (one_of_each().await, postgres("shop"));
+    apply(&world, spec.clone()).await;
+    let (first, mut second) = (spec["sources"][0].clone(), spec["sources"][0].clone());
+    second["name"] = json!("copy");
+    for (slot, state) in [("shop", "Refused"), ("other", "Running")] {
+        second["config"]["slot_name"] = json!(slot);
+        spec["sources"] = json!([second, first]);
+        apply(&world, spec.clone()).await;
+        let connectors = &world.status(CONNECTS, "p")["connectors"];
+        assert_eq!([0, 1].map(|n| &connectors[n]["state"]), [state, "Running"]);
+    }
+}

@@ -9,6 +9,7 @@ use rivven_fsm::{Cause, Reason};
 use tokio::task::yield_now;
 
 use super::secrets::Secrets;
+use super::slots;
 use super::topics::{check_name, managed_topics, missing_topics, read_by, requested_topics, rules};
 use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
@@ -104,6 +105,9 @@ async fn translate_each(
     let source = |source: &SourceConnector| {
         check_name(&source.topic)?;
         rules.check(&source.topic)?;
+        if is_shipped(&spec.image) {
+            slots::check_unique(connect, source)?;
+        }
         translate::check_source(source, &spec.image, &spec.version)?;
         translate::source(
             source,

@@ -1,15 +1,19 @@
-//! Tracks the PostgreSQL replication slots of sources, to warn when one is left behind. The status
-//! is the only record of a removed source, and no step depends on it.
+//! Tracks the PostgreSQL replication slots of sources. The status is the only record of a removed
+//! source's slot.
 
 use std::collections::BTreeMap;
 
 use rivven_fsm::connect::Connector;
+use rivven_fsm::{Cause, Reason};
 use serde_json::Value;
 
 use super::view::source_id;
 use crate::api::RivvenConnect;
+use crate::api::connectors::{SnapshotMode, SourceConnector};
 use crate::connect::render::text::Node;
 use crate::connect::render::translate::Translated;
+
+const DEFAULT_SLOT: &str = "rivven_slot";
 
 /// Returns the slots in use, by source. A source that is not `translated` keeps its recorded one.
 pub(super) fn current(
@@ -39,6 +43,34 @@ pub(crate) fn abandoned(connect: &RivvenConnect, used: &BTreeMap<String, String>
     slots.into_iter().map(describe).collect()
 }
 
+/// Refuses a second source on one slot: each would confirm changes that only the other captures.
+pub(super) fn check_unique(connect: &RivvenConnect, source: &SourceConnector) -> Result<(), Cause> {
+    let (own, recorded) = (location(source), recorded(connect));
+    let sources = connect.spec.sources.iter();
+    let sharing = sources.filter(|other| own.is_some() && location(other) == own);
+    match sharing.min_by_key(|other| !recorded.contains_key(other.name.as_str())) {
+        Some(first) if first.name != source.name => Err(Cause::new(
+            Reason::ConnectorRefused,
+            format!(
+                "postgresCdc.slotName: source {} uses the same slot; set another name",
+                first.name
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Identifies the server and the slot of a source, as far as its spec shows them.
+fn location(source: &SourceConnector) -> Option<impl PartialEq> {
+    let (cdc, config) = (source.postgres_cdc.as_ref(), |key| source.config.get(key));
+    let slot = config("slot_name").and_then(Value::as_str);
+    let slot = slot.or_else(|| cdc?.slot_name.as_deref());
+    let ends = cdc.is_some_and(|cdc| cdc.snapshot_mode == Some(SnapshotMode::InitialOnly));
+    let server = (&source.config_secret_ref, config("host"), config("port"));
+    (source.enabled && source.connector == "postgres-cdc" && !ends)
+        .then_some((server, slot.unwrap_or(DEFAULT_SLOT)))
+}
+
 fn recorded(connect: &RivvenConnect) -> BTreeMap<&str, &str> {
     let connectors = connect.status.iter().flat_map(|status| &status.connectors);
     connectors
@@ -51,6 +83,6 @@ fn slot_of(source: &Translated) -> Option<&str> {
         _ if source.ends => None,
         Some(Node::Plain(Value::String(name))) => Some(name),
         Some(_) => Some("(named in its Secret)"),
-        None => Some("rivven_slot"),
+        None => Some(DEFAULT_SLOT),
     }
 }

@@ -50,3 +50,11 @@ pub(crate) fn service_monitor(
         "spec": { "selector": { "matchLabels": selector }, "endpoints": [endpoint] },
     })
 }
+
+pub(crate) fn set_non_empty<const N: usize>(pod: &mut Value, fields: [(&str, Value); N]) {
+    for (field, value) in fields {
+        if ![json!(null), json!([]), json!({})].contains(&value) {
+            pod[field] = value;
+        }
+    }
+}

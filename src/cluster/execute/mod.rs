@@ -66,6 +66,8 @@ async fn run_step(
 ) -> StepResult {
     let namespace = cluster.namespace().unwrap_or_default();
     let name = cluster.name_any();
+    let patch_claim =
+        |name, patch| executor.merge::<PersistentVolumeClaim>(&namespace, name, patch);
     match step {
         Step::AddFinalizer => {
             let mut cluster = cluster.clone();
@@ -92,9 +94,7 @@ async fn run_step(
             }
             let annotations = json!({ names::RESTORING: null });
             let patch = json!({ "metadata": { "uid": uid, "annotations": annotations } });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             let Restored { point, records } = restored;
             // The pod that reported the restore point and the count may be gone.
             let what = if point.is_empty() {
@@ -109,9 +109,7 @@ async fn run_step(
             let mut labels = json!(names::labels(&name));
             labels[names::CLUSTER_UID] = json!(cluster.uid());
             let patch = json!({ "metadata": { "uid": uid, "labels": labels } });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             Ok(format!("volume claim {claim} adopted"))
         }
         Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
@@ -154,9 +152,7 @@ async fn run_step(
                 "metadata": { "uid": uid, "annotations": request },
                 "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
             });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             Ok(format!(
                 "{} asked for of volume claim {claim}",
                 quantity(*bytes)
@@ -181,9 +177,7 @@ async fn run_step(
         Step::RecordGrowth { claim, uid, bytes } => {
             let value = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
             let patch = json!({ "metadata": { "uid": uid, "annotations": value } });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             let size = bytes.map_or_else(|| "what the spec says".to_owned(), quantity);
             Ok(format!(
                 "noted on volume claim {claim} that volumes have {size}"
@@ -236,9 +230,7 @@ async fn run_step(
             let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
             let patch =
                 json!({ "metadata": { "uid": uid, "annotations": { names::EMPTY_SINCE: since } } });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             Ok(format!(
                 "noted on volume claim {claim} whether its broker is empty"
             ))
@@ -272,9 +264,7 @@ async fn run_step(
         }
         Step::KeepVolume { claim, uid } => {
             let patch = json!({ "metadata": { "uid": uid, "labels": { APPLICATION: null } } });
-            executor
-                .merge::<PersistentVolumeClaim>(&namespace, claim, patch)
-                .await?;
+            patch_claim(claim, patch).await?;
             Ok(format!(
                 "volume claim {claim} stays, and no application claims it"
             ))

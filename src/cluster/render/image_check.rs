@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::generation::Generation;
 use super::input::Input;
 use super::pod;
-use crate::k8s::metadata::{self, Owner};
+use crate::k8s::metadata;
 use crate::names;
 
 /// The pod starts like a broker's, but has no volume, and no priority that could preempt others.
@@ -50,13 +50,7 @@ pub(crate) fn job(input: &Input<'_>) -> Value {
         &input.spec.inherited_metadata,
     );
     let template = json!({ "metadata": metadata::of_job_pods(inherited, &labels), "spec": pod });
-    let owner = Owner {
-        kind: "RivvenCluster",
-        name: input.name,
-        namespace: input.namespace,
-        uid: input.uid,
-        inherited,
-    };
+    let owner = input.owner();
     let mut metadata = metadata::of(&owner, &names::image_check(input.name), &labels);
     metadata["annotations"][names::SOURCE] =
         json!(metadata::hash(&[template.to_string().as_bytes()]));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rivven_fsm::cluster::Capabilities;
 
 use crate::api::RivvenClusterSpec;
+use crate::k8s::metadata::Owner;
 
 /// The values that the objects are rendered from.
 pub struct Input<'a> {
@@ -39,4 +40,16 @@ pub struct Material {
     pub authorities: String,
     /// The certificate that brokers present, as PEM.
     pub shown: String,
+}
+
+impl Input<'_> {
+    pub(super) fn owner(&self) -> Owner<'_> {
+        Owner {
+            kind: "RivvenCluster",
+            name: self.name,
+            namespace: self.namespace,
+            uid: self.uid,
+            inherited: &self.spec.inherited_metadata,
+        }
+    }
 }

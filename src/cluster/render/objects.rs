@@ -9,7 +9,7 @@ use super::generation::Generation;
 use super::input::Input;
 use super::pod;
 use crate::api::{ExternalAccessSpec, IngressSpec};
-use crate::k8s::metadata::{self, Owner, annotate};
+use crate::k8s::metadata::{self, annotate};
 use crate::k8s::pod_spec;
 use crate::names;
 
@@ -56,13 +56,7 @@ pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object,
 }
 
 fn metadata(input: &Input<'_>, name: &str) -> Value {
-    let owner = Owner {
-        kind: "RivvenCluster",
-        name: input.name,
-        namespace: input.namespace,
-        uid: input.uid,
-        inherited: &input.spec.inherited_metadata,
-    };
+    let owner = input.owner();
     metadata::of(&owner, name, &names::labels(input.name))
 }
 

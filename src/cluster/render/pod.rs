@@ -54,33 +54,16 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
             .into_iter()
             .for_each(|all| all.push(json!({ "name": "tls", "secret": only })));
     }
-    let optional: [(&str, Option<Value>); 6] = [
-        (
-            "imagePullSecrets",
-            (!spec.image_pull_secrets.is_empty()).then(|| json!(spec.image_pull_secrets)),
-        ),
-        (
-            "tolerations",
-            (!spec.tolerations.is_empty()).then(|| json!(spec.tolerations)),
-        ),
-        (
-            "nodeSelector",
-            (!spec.node_selector.is_empty()).then(|| json!(spec.node_selector)),
-        ),
-        (
-            "priorityClassName",
-            spec.priority_class_name.as_ref().map(|name| json!(name)),
-        ),
-        (
-            "serviceAccountName",
-            spec.service_account_name.as_ref().map(|name| json!(name)),
-        ),
-        ("topologySpreadConstraints", spread(generation, input)),
+    let optional = [
+        ("imagePullSecrets", json!(spec.image_pull_secrets)),
+        ("tolerations", json!(spec.tolerations)),
+        ("nodeSelector", json!(spec.node_selector)),
+        ("priorityClassName", json!(spec.priority_class_name)),
+        ("serviceAccountName", json!(spec.service_account_name)),
     ];
-    for (field, value) in optional {
-        if let Some(value) = value {
-            pod[field] = value;
-        }
+    pod_spec::set_non_empty(&mut pod, optional);
+    if let Some(spread) = spread(generation, input) {
+        pod["topologySpreadConstraints"] = spread;
     }
     pod["affinity"] = affinity(generation, input);
     let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);

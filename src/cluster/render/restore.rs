@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::input::Input;
 use super::pod;
 use crate::api::backup::RestoreFrom;
-use crate::k8s::metadata::{self, Owner};
+use crate::k8s::metadata;
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
@@ -37,13 +37,7 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
 /// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the
 /// broker, because many volumes are bound to the node or zone that first used them.
 pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
-    let owner = Owner {
-        kind: "RivvenCluster",
-        name: input.name,
-        namespace: input.namespace,
-        uid: input.uid,
-        inherited: &input.spec.inherited_metadata,
-    };
+    let owner = input.owner();
     let labels = names::restore_labels(input.name);
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
     metadata["annotations"][names::SOURCE] = json!(metadata::hash(&[

@@ -23,6 +23,7 @@ use crate::k8s::caches::lean::Lean;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::why_no_pod_of_job;
 use crate::k8s::key::{Namespaced, ObjectKey};
+use crate::k8s::ownership::is_controlled;
 use crate::k8s::pod;
 use crate::k8s::read::Reader;
 use crate::names;
@@ -68,7 +69,7 @@ impl Existing {
         let mut existing = Self::default();
         for found in deployments
             .into_iter()
-            .filter(|found| controller(found.as_ref()) == Some(uid))
+            .filter(|found| is_controlled(found.meta(), uid))
         {
             existing
                 .deployments
@@ -76,7 +77,7 @@ impl Existing {
         }
         for found in jobs
             .into_iter()
-            .filter(|found| controller(found.as_ref()) == Some(uid))
+            .filter(|found| is_controlled(found.meta(), uid))
         {
             existing
                 .deployments
@@ -99,7 +100,7 @@ impl Existing {
                         .deployments
                         .get_mut(&index)
                         .filter(|_| fsm::is_job(index))
-                        && controller(pod.as_ref()) == Some(job.facts.uid.as_str())
+                        && is_controlled(pod.meta(), &job.facts.uid)
                     {
                         job.succeeded = true;
                     }
@@ -310,15 +311,6 @@ pub(super) fn runs_of(annotations: &BTreeMap<String, String>) -> BTreeSet<Connec
         .get(names::CONNECTORS)
         .map_or("", String::as_str);
     text.split(',').filter_map(Connector::parse).collect()
-}
-
-/// Returns the uid of the controlling owner.
-fn controller<K: Resource>(object: &K) -> Option<&str> {
-    let owner = object
-        .owner_references()
-        .iter()
-        .find(|owner| owner.controller == Some(true))?;
-    Some(owner.uid.as_str())
 }
 
 fn deployed<K: Resource>(

@@ -62,43 +62,20 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
         "containers": [container(input, index, file)],
         "volumes": volumes,
     });
-    let spread = &spec.topology_spread_constraints;
-    let optional: [(&str, Option<Value>); 8] = [
-        ("restartPolicy", is_job(index).then(|| json!("OnFailure"))),
-        (
-            "imagePullSecrets",
-            (!spec.image_pull_secrets.is_empty()).then(|| json!(spec.image_pull_secrets)),
-        ),
-        (
-            "tolerations",
-            (!spec.tolerations.is_empty()).then(|| json!(spec.tolerations)),
-        ),
-        (
-            "nodeSelector",
-            (!spec.node_selector.is_empty()).then(|| json!(spec.node_selector)),
-        ),
-        (
-            "affinity",
-            spec.affinity.as_ref().map(|affinity| json!(affinity)),
-        ),
-        (
-            "priorityClassName",
-            spec.priority_class_name.as_ref().map(|name| json!(name)),
-        ),
-        (
-            "serviceAccountName",
-            spec.service_account_name.as_ref().map(|name| json!(name)),
-        ),
-        (
-            "topologySpreadConstraints",
-            (!spread.is_empty())
-                .then(|| pod_spec::spread(spread, &names::connect_selector(input.name))),
-        ),
+    let selector = names::connect_selector(input.name);
+    let spread = pod_spec::spread(&spec.topology_spread_constraints, &selector);
+    let optional = [
+        ("restartPolicy", json!(is_job(index).then_some("OnFailure"))),
+        ("imagePullSecrets", json!(spec.image_pull_secrets)),
+        ("tolerations", json!(spec.tolerations)),
+        ("nodeSelector", json!(spec.node_selector)),
+        ("priorityClassName", json!(spec.priority_class_name)),
+        ("serviceAccountName", json!(spec.service_account_name)),
+        ("topologySpreadConstraints", spread),
     ];
-    for (field, value) in optional {
-        if let Some(value) = value {
-            pod[field] = value;
-        }
+    pod_spec::set_non_empty(&mut pod, optional);
+    if let Some(affinity) = &spec.affinity {
+        pod["affinity"] = json!(affinity);
     }
     let mut template =
         json!({ "metadata": { "labels": labels, "annotations": annotations }, "spec": pod });

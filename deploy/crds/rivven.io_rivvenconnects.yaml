@@ -1001,7 +1001,9 @@ spec:
                 x-kubernetes-list-type: map
               image:
                 default: ghcr.io/hupe1980/rivven-connect
-                description: Image. A tag or a digest in it wins over `version`.
+                description: |-
+                  Image. A tag or a digest in it wins over `version`. An image named `rivven-worker`, in any
+                  registry, is configured as the worker that comes with this operator.
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
@@ -1397,8 +1399,16 @@ spec:
                       maxLength: 255
                       minLength: 1
                       type: string
+                    deadLetterTopic:
+                      description: |-
+                        Topic for records that the destination rejects. Without it, the sink stops at such a record.
+                        Needs `rivven-worker`.
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
                     elasticsearch:
-                      description: "Elasticsearch. Refused: the worker has no such sink."
+                      description: Elasticsearch. Needs `rivven-worker`.
                       nullable: true
                       properties:
                         index:
@@ -1534,6 +1544,12 @@ spec:
                       - latest
                       - earliest
                       - timestamp
+                      type: string
+                    startTime:
+                      description: "The time for `startOffset: timestamp`, such as `2026-01-05T10:00:00Z` (RFC 3339)."
+                      maxLength: 64
+                      minLength: 1
+                      nullable: true
                       type: string
                     stdout:
                       description: Standard output of the worker.
@@ -1686,13 +1702,15 @@ spec:
                               columnMasks:
                                 additionalProperties:
                                   type: string
-                                description: |-
-                                  Columns whose values are hidden, and what stands in their place. Refused: the worker would
-                                  show them.
+                                description: >-
+                                  Columns whose values are hidden, and what stands in their place. Needs
+                                  `rivven-worker`.
                                 maxProperties: 500
                                 type: object
                               columns:
-                                description: "Columns to capture. Refused: the worker would capture all."
+                                description: >-
+                                  Columns to capture. Needs `rivven-worker`, or `mysql-cdc` of the released
+                                  worker.
                                 items:
                                   maxLength: 128
                                   minLength: 1
@@ -1711,7 +1729,7 @@ spec:
                                 minLength: 1
                                 type: string
                               topic:
-                                description: "Topic, if not the source's. Refused: no worker is known that routes by table."
+                                description: Topic, if not the source's. Needs `rivven-worker`.
                                 maxLength: 255
                                 minLength: 1
                                 nullable: true
@@ -1768,13 +1786,15 @@ spec:
                               columnMasks:
                                 additionalProperties:
                                   type: string
-                                description: |-
-                                  Columns whose values are hidden, and what stands in their place. Refused: the worker would
-                                  show them.
+                                description: >-
+                                  Columns whose values are hidden, and what stands in their place. Needs
+                                  `rivven-worker`.
                                 maxProperties: 500
                                 type: object
                               columns:
-                                description: "Columns to capture. Refused: the worker would capture all."
+                                description: >-
+                                  Columns to capture. Needs `rivven-worker`, or `mysql-cdc` of the released
+                                  worker.
                                 items:
                                   maxLength: 128
                                   minLength: 1
@@ -1793,7 +1813,7 @@ spec:
                                 minLength: 1
                                 type: string
                               topic:
-                                description: "Topic, if not the source's. Refused: no worker is known that routes by table."
+                                description: Topic, if not the source's. Needs `rivven-worker`.
                                 maxLength: 255
                                 minLength: 1
                                 nullable: true
@@ -1813,13 +1833,15 @@ spec:
                           columnMasks:
                             additionalProperties:
                               type: string
-                            description: |-
-                              Columns whose values are hidden, and what stands in their place. Refused: the worker would
-                              show them.
+                            description: >-
+                              Columns whose values are hidden, and what stands in their place. Needs
+                              `rivven-worker`.
                             maxProperties: 500
                             type: object
                           columns:
-                            description: "Columns to capture. Refused: the worker would capture all."
+                            description: >-
+                              Columns to capture. Needs `rivven-worker`, or `mysql-cdc` of the released
+                              worker.
                             items:
                               maxLength: 128
                               minLength: 1
@@ -1838,7 +1860,7 @@ spec:
                             minLength: 1
                             type: string
                           topic:
-                            description: "Topic, if not the source's. Refused: no worker is known that routes by table."
+                            description: Topic, if not the source's. Needs `rivven-worker`.
                             maxLength: 255
                             minLength: 1
                             nullable: true
@@ -2235,10 +2257,32 @@ spec:
                     name:
                       description: Name of the connector.
                       type: string
+                    recordsPerSecond:
+                      description: >-
+                        Records a second between the last two checks, rounded up. Only `rivven-worker`
+                        reports it.
+                      format: uint64
+                      maximum: 9007199254740991.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    replicationSlot:
+                      description: The PostgreSQL replication slot of a source.
+                      nullable: true
+                      type: string
                     restarts:
                       description: How often it was started again, by its worker or with it.
                       format: uint32
                       maximum: 4294967295.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    retainedWalBytes:
+                      description: |-
+                        WAL that the slot holds back, rounded down to a power of two; 0 below 16 MiB. The worker's
+                        metrics have the exact value.
+                      format: uint64
+                      maximum: 9007199254740991.0
                       minimum: 0.0
                       nullable: true
                       type: integer

@@ -377,7 +377,7 @@ fn unsupported_connector_settings_are_refused_by_name() {
         (
             table(json!({ "topic": "x" })),
             ConnectorRefused,
-            "topicRouting",
+            "topic of a table",
         ),
         (
             pg(json!({ "postgresCdc": { "decodingPlugin": "wal2json" } })),

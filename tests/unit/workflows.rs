@@ -28,11 +28,17 @@ fn actions_and_the_base_image_are_pinned_by_hash() {
             "{action}"
         );
     }
-    for image in include_str!("../../Dockerfile")
+    let mut stages = vec!["scratch"];
+    for from in include_str!("../../Dockerfile")
         .lines()
         .filter_map(|line| line.strip_prefix("FROM "))
     {
-        assert!(image == "scratch" || image.contains("@sha256:"), "{image}");
+        let (image, stage) = from.split_once(" AS ").unwrap_or((from, ""));
+        assert!(
+            stages.contains(&image) || image.contains("@sha256:"),
+            "{image}"
+        );
+        stages.push(stage);
     }
 }
 

@@ -452,3 +452,27 @@ fn workers_that_do_not_go_hold_no_deletion_up() {
         [connect::Step::RemoveFinalizer]
     );
 }
+
+#[test]
+fn start_offsets_are_committed_before_any_worker_changes_and_not_at_rest() {
+    let sink = Connector {
+        role: Role::Sink,
+        name: "out".to_owned(),
+    };
+    let mut observed = a_connect(|o| {
+        o.placement.runs.entry(0).or_default().insert(sink.clone());
+    });
+    assert!(decide(&observed, now()).steps.is_empty());
+    let commit = connect::Step::CommitStartOffsets { sinks: vec![sink] };
+    for object in [
+        connect::Object::ConfigMap,
+        connect::Object::Worker(0),
+        connect::Object::Worker(1),
+    ] {
+        observed.objects = vec![(object, cluster::Presence::Drifted)];
+        assert_eq!(
+            decide(&observed, now()).steps,
+            [commit.clone(), connect::Step::Apply(object)]
+        );
+    }
+}

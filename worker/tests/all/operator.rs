@@ -72,7 +72,7 @@ fn every_typed_field_is_a_valid_setting() {
         "sinks": [
             { "connector": "s3", "configSecretRef": "access_key_id=a secret_access_key=b session_token=c",
               "s3": { "bucket": "lake", "prefix": "p", "region": "r", "endpoint": url, "format": "parquet", "compression": "zstd", "partitioning": "day" } },
-            { "connector": "azure", "configSecretRef": format!("container=c account=a access_key=a2V5 endpoint={url}") },
+            { "connector": "azure", "configSecretRef": format!("container=lake account=a access_key=a2V5 endpoint={url}") },
             { "connector": "elasticsearch", "elasticsearch": { "urls": [url], "index": "i" }, "deadLetterTopic": "rejected" },
             { "connector": "http", "httpSink": { "url": url, "method": "put", "headers": { "a": "b" }, "batchSize": 2 },
               "rateLimit": { "eventsPerSecond": 5, "burstCapacity": 2 } },

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use futures::future::try_join_all;
+use rivven_fsm::connect::Committed;
 use rivven_fsm::retention::Millis;
 use rivven_protocol::{Request as Wire, Response};
 
@@ -26,18 +27,24 @@ pub(crate) enum Start {
 }
 
 /// Commits an offset in each partition of `topics` where the group has none, and returns their
-/// number. `start` gets a topic, and whether the group has offsets in other partitions of it.
+/// number. `start` gets a topic, and the offsets that the group had before.
 pub(crate) async fn commit_start_offsets(
     brokers: &Brokers,
     (address, container_id): &(BrokerAddress, String),
     group: &str,
     topics: &[String],
-    start: impl Fn(&str, bool) -> Start,
+    start: impl Fn(&str, Committed) -> Start,
 ) -> Result<usize, Error> {
     let mut committed = brokers.call(address, container_id, &Offsets(group)).await?;
+    let has_offsets = !committed.is_empty();
     let (mut count, mut last) = (0, None);
     for topic in topics {
         let existing = committed.remove(topic).unwrap_or_default();
+        let before = match (existing.is_empty(), has_offsets) {
+            (false, _) => Committed::InThisTopic,
+            (true, true) => Committed::InOtherTopics,
+            (true, false) => Committed::Nowhere,
+        };
         let partitions = match brokers
             .call(address, container_id, &Partitions(topic))
             .await
@@ -51,7 +58,7 @@ pub(crate) async fn commit_start_offsets(
                 group,
                 topic,
                 partition,
-                start: start(topic, !existing.is_empty()),
+                start: start(topic, before),
             };
             slow_call(brokers, address, container_id, &commit).await?;
             (count, last) = (count + 1, Some(commit));

@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
-use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job};
+use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job, may_be_newer_than_sink};
 use rivven_fsm::topic::Cluster;
 use serde_json::{Value, json};
 
@@ -172,22 +172,20 @@ async fn start_sinks(
         };
         let mut deployments = view.observation.workers.iter().flat_map(|w| &w.deployment);
         let is_running = deployments.any(|deployment| deployment.runs.contains(id));
-        let is_original = connect.metadata.generation == Some(1);
-        let start = |topic: &str, has_offsets: bool| {
-            let is_matched = sink.topics.iter().all(|name| name != topic);
-            let appeared = (is_running || is_original) && (has_offsets || is_matched);
+        let existed = is_running || connect.metadata.generation == Some(1);
+        let start = |topic: &str, committed| {
+            let by_pattern = sink.topics.iter().all(|name| name != topic);
+            let is_newer = may_be_newer_than_sink(committed, by_pattern, existed);
             match (sink.start_offset, start_time(sink)) {
                 (_, Ok(Some(time))) => Start::At(time.timestamp_millis()),
-                // A topic or partition that appeared after the sink already has records for it.
-                (StartOffset::Latest, _) if appeared => Start::At(created),
+                (StartOffset::Latest, _) if is_newer => Start::At(created),
                 (StartOffset::Latest, _) => Start::Latest,
                 _ => Start::Earliest,
             }
         };
         match commit_start_offsets(brokers, broker, &sink.consumer_group, topics, start).await {
             Ok(committed) => count += committed,
-            // A group that the broker refuses must not block other connectors. Its worker is refused
-            // too, and reports that.
+            // It must not block other connectors. The worker then applies `startOffset` itself.
             Err(error) if error.is_refusal() => refusals.push(format!("; none for {id}: {error}")),
             Err(error) => return Err(error.into()),
         }

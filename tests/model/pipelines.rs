@@ -146,3 +146,25 @@ async fn a_second_source_on_the_same_slot_is_refused_and_the_first_keeps_running
         assert_eq!([0, 1].map(|n| &connectors[n]["state"]), [state, "Running"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn latest_keeps_the_records_of_partitions_that_appear_while_the_sink_is_disabled() {
+    let world = one_of_each().await;
+    let mut sink = sink("latest", "*");
+    for enabled in [true, false] {
+        sink["enabled"] = json!(enabled);
+        apply(&world, json!({ "sinks": [sink] })).await;
+    }
+    assert_eq!(world.fleet.flushed_offsets("latest", "t"), [0]);
+    // The first gets a second partition.
+    for topic in ["t", "new"] {
+        create_topic(&world, topic);
+        world.fleet.publish(topic, 1, 5, None);
+    }
+    world.pass(400).await;
+    sink["enabled"] = json!(true);
+    apply(&world, json!({ "sinks": [sink] })).await;
+    for topic in ["t", "new"] {
+        assert_eq!(world.fleet.flushed_offsets("latest", topic), [0, 0]);
+    }
+}

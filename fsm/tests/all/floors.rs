@@ -75,6 +75,7 @@ const FLOORS: &[&str] = &[
     "topic/decide",
     "topic",
     "connect/connector",
+    "connect/latest",
     "connect/placement",
     "connect/topics",
     "connect/observation",

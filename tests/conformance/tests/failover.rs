@@ -65,7 +65,7 @@ async fn three_replicas_of_which_two_must_have_it_lose_nothing() {
     let mut options = Options::new(on.nodes.iter().map(Node::address).collect(), "kept", 3);
     options.duration = Duration::from_secs(8);
     options.limit = Duration::from_secs(1);
-    let mut silences = Vec::new();
+    let (mut silences, mut acknowledged) = (Vec::new(), Vec::new());
     for victim in ALL {
         let file = acks.path().join(victim);
         options.acks_file = Some(file.clone());
@@ -81,6 +81,7 @@ async fn three_replicas_of_which_two_must_have_it_lose_nothing() {
             report.retries.retries > 0,
             "{victim}: the load noticed nothing: {report:?}"
         );
+        acknowledged.push(report.acknowledged);
         let silent = report.gaps.unwrap().partition_ms;
         let also = if led_raft { ", which led Raft," } else { "" };
         let shown = format!(
@@ -97,12 +98,12 @@ async fn three_replicas_of_which_two_must_have_it_lose_nothing() {
         "{silences:?} ms"
     );
     // Also what was acknowledged before the later ones were killed.
-    for victim in ALL {
+    for (victim, acknowledged) in ALL.into_iter().zip(acknowledged) {
         let report = verify_file(&options, &acks.path().join(victim))
             .await
             .unwrap();
         assert!(
-            report.acknowledged > 500 && report.lost == 0,
+            acknowledged > 0 && report.acknowledged == acknowledged && report.lost == 0,
             "{victim}: {report:?}"
         );
     }

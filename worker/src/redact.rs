@@ -43,8 +43,9 @@ impl Redactor {
 
 fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
     match value {
-        Value::String(text) if is_secret && text.len() >= MIN_SECRET_BYTES => {
-            secrets.push(text.clone());
+        Value::String(text) if is_secret && text.trim().len() >= MIN_SECRET_BYTES => {
+            // Keys are sent without the line break that they often have in a Secret.
+            secrets.push(text.trim().to_owned());
         }
         Value::Object(settings) => {
             for (name, value) in settings {

@@ -36,8 +36,19 @@ async fn serving(place: &Place, replicas: u32) -> Result<()> {
     Ok(())
 }
 
-/// How many replicas of the topic each broker holds in sync, as the first broker says.
+/// How many replicas of the topic each broker holds, once the first broker reports all in sync. Its
+/// metadata may lag behind the leader's.
 async fn held(place: &Place) -> Result<BTreeMap<String, u32>> {
+    wait::until("three replicas of each partition in sync", || async {
+        let held = held_now(place).await;
+        Ok(held
+            .inspect_err(|error| println!("not yet: {error:#}"))
+            .ok())
+    })
+    .await
+}
+
+async fn held_now(place: &Place) -> Result<BTreeMap<String, u32>> {
     let door = place.door("rivven-x-0", names::CLIENT_PORT).await?;
     let mut wire =
         rivven_conformance::wire::Wire::connect(&door.address, Duration::from_secs(5)).await?;
@@ -89,16 +100,15 @@ async fn three_become_five_and_three_again_under_load() -> Result<()> {
         place.pods("x").await? == before,
         "those that stayed were not touched"
     );
-    let claims = place
-        .api::<PersistentVolumeClaim>()
-        .list(&ListParams::default())
-        .await?
-        .items;
-    ensure!(
-        claims.len() == 3,
-        "the claims of those that left are deleted: {}",
-        claims.len()
-    );
+    // A deleted claim stays until Kubernetes has removed its finalizer, which Ready does not wait for.
+    wait::until("the claims of the removed brokers deleted", || async {
+        let claims = place
+            .api::<PersistentVolumeClaim>()
+            .list(&ListParams::default())
+            .await?;
+        Ok((claims.items.len() == 3).then_some(()))
+    })
+    .await?;
     load.finish("three became five and three again").await?;
     place.done().await
 }

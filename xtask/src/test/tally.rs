@@ -76,6 +76,10 @@ pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
             }
         }
     }
+    // Passing tests panic on purpose, and would push a real failure out of the summary.
+    if tally.failed == 0 {
+        tally.said.clear();
+    }
     let status = child.wait()?;
     // A test program that crashed has counted nothing.
     if !status.success() && tally.failed == 0 {

@@ -7,7 +7,7 @@
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, fs};
@@ -16,15 +16,14 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
-use url::Url;
 
 use crate::Record;
 use crate::avro::Blocks;
 pub use crate::point::sha256;
 use crate::point::{File, Partition, Point};
+use crate::store::{self, Location, plain};
 
 pub(crate) const DATA: &str = "data";
 const POINTS: &str = "points";
@@ -33,34 +32,6 @@ const AHEAD: usize = 2;
 /// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
 /// point of this size would name some 4 TiB of them.
 const LARGEST_FILE: u64 = 64 << 20;
-
-/// Clouds by their URL: the variables of which one must be set, and what is said if none is.
-/// Without any, credentials would be asked for at an address that only machines of the cloud have.
-const CLOUDS: [(&str, &[&str], &str); 3] = [
-    (
-        "s3",
-        &[
-            "AWS_ACCESS_KEY_ID",
-            "AWS_WEB_IDENTITY_TOKEN_FILE",
-            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-        ],
-        "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-    ),
-    (
-        "gs",
-        &["GOOGLE_SERVICE_ACCOUNT_KEY", "GOOGLE_SERVICE_ACCOUNT"],
-        "GOOGLE_SERVICE_ACCOUNT_KEY",
-    ),
-    (
-        "az",
-        &[
-            "AZURE_STORAGE_ACCOUNT_KEY",
-            "AZURE_STORAGE_SAS_TOKEN",
-            "AZURE_FEDERATED_TOKEN_FILE",
-        ],
-        "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
-    ),
-];
 
 /// An archive, which need not exist yet.
 #[derive(Clone)]
@@ -111,54 +82,17 @@ impl Archive {
         place: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self> {
-        let Some((scheme, rest)) = place.split_once("://") else {
-            let folder =
-                path::absolute(place).with_context(|| format!("{place:?} is no folder"))?;
-            return Ok(Self {
-                store: Arc::new(LocalFileSystem::new().with_fsync(true)),
-                root: Path::from_absolute_path(&folder)?,
-                url: place.trim_end_matches('/').to_owned(),
-                folder: Some(folder),
-            });
-        };
-        if scheme == "file" {
-            return Self::open_with(rest, []);
-        }
-        // It is never repeated in full, as somebody may have put credentials into it.
-        let form =
-            "an archive is a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
-        let cloud = CLOUDS.into_iter().find(|(name, ..)| *name == scheme);
-        let (_, needed, said) = cloud.context(form)?;
-        ensure!(
-            !rest.contains(['@', '?', '#']),
-            "{form}; credentials belong into the environment"
-        );
-        // Only these: other variables of a pod are named as settings are, too, such as ENDPOINT.
-        let mut settings: Vec<_> = variables
-            .into_iter()
-            .filter(|(name, value)| {
-                let ours = ["AWS_", "AZURE_", "GOOGLE_"];
-                ours.iter().any(|prefix| name.starts_with(prefix)) && !value.is_empty()
-            })
-            .collect();
-        ensure!(
-            settings
-                .iter()
-                .any(|(name, _)| needed.contains(&name.as_str())),
-            "there are no credentials for {place}: set {said} in the environment"
-        );
-        // The store's own choice would be a second library for TLS. Where there is one, it stays.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // Not every provider deletes many files at a time, and nobody here asks for it.
-        settings.push(("AWS_DISABLE_BULK_DELETE".to_owned(), "true".to_owned()));
-        let (store, root) = object_store::parse_url_opts(&Url::parse(place)?, settings)
-            .map_err(plain)
-            .with_context(|| format!("{place} cannot be used"))?;
-        Ok(Self {
-            store: store.into(),
+        let Location {
+            store,
             root,
-            url: place.trim_end_matches('/').to_owned(),
-            folder: None,
+            url,
+            folder,
+        } = store::open(place, variables)?;
+        Ok(Self {
+            store,
+            root,
+            url,
+            folder,
         })
     }
 
@@ -499,29 +433,4 @@ fn is_unfinished(path: &str) -> bool {
 /// Where restore points lie, by name.
 pub(crate) fn point_path(name: &str) -> String {
     format!("{POINTS}/{name}.json")
-}
-
-/// What a store said, without the text of its answer, which may repeat parts of the credentials.
-#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn plain(error: object_store::Error) -> anyhow::Error {
-    let text = error.to_string();
-    let (said, answer) = text.split_at(text.find(['<', '{']).unwrap_or(text.len()));
-    let part = |name: &str| {
-        let (_, rest) = answer.split_once(&format!("<{name}>"))?;
-        Some(rest.split_once('<')?.0)
-    };
-    let code = part("Code").unwrap_or_default();
-    let remedy = match error {
-        object_store::Error::PermissionDenied { .. }
-        | object_store::Error::Unauthenticated { .. } => {
-            "access is denied: check the credentials, and what they allow"
-        }
-        _ if said.contains("No space left") => {
-            "the disk is full: free some space, and run it again"
-        }
-        _ => "",
-    };
-    let parts = [remedy, said.trim_end_matches([' ', ':']), code];
-    let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-    anyhow::anyhow!(parts.join(": "))
 }

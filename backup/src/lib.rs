@@ -14,6 +14,7 @@ pub mod point;
 pub mod progress;
 pub mod publish;
 pub mod reader;
+mod store;
 pub mod topics;
 pub mod verify;
 pub mod volume;

@@ -1,0 +1,3 @@
+//! Terminates TLS for a broker.
+
+fn main() {}

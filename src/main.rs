@@ -1,5 +1,6 @@
 //! The operator's entry point, which only wires its parts together.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -73,7 +74,18 @@ async fn run_probe(args: ProbeArgs) -> Result<(), Failure> {
 }
 
 async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
-    let offset = broker::exchange(args.broker, args.topic.zip(args.text)).await?;
+    let read = |file: Option<PathBuf>| {
+        file.map(|file| {
+            std::fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))
+        })
+        .transpose()
+    };
+    let (chain, key) = (read(args.tls_cert)?, read(args.tls_key)?);
+    let identity = chain.as_deref().zip(key.as_deref());
+    let tls = read(args.tls_ca)?
+        .map(|ca| broker::Tls::from_pem(&ca, identity, args.tls_server_name.as_deref()))
+        .transpose()?;
+    let offset = broker::exchange_with_tls(args.broker, tls, args.topic.zip(args.text)).await?;
     println!("a record was written and read back at offset {offset}");
     Ok(())
 }

@@ -110,6 +110,10 @@ pub const EVERY_NAMESPACE: &str = "*";
 /// Name of the brokers' container.
 pub const CONTAINER: &str = "rivven";
 
+/// Name of the container that terminates TLS for a broker.
+pub(crate) const PROXY_CONTAINER: &str = "tls-proxy";
+/// Annotation of a broker's pod: the Secrets of its TLS proxy, as JSON.
+pub(crate) const TLS_PROXY: &str = "rivven.io/tls-proxy";
 /// Label: the connect an object belongs to.
 pub const CONNECT: &str = "rivven.io/connect";
 /// Label: the number of a worker.
@@ -409,6 +413,11 @@ pub fn is_of_connect(connect: &str, object: &str) -> bool {
 /// ConfigMap with the workers' configuration files.
 pub fn connect_config(connect: &str) -> String {
     format!("rivven-connect-{connect}-config")
+}
+
+/// Secret that cert-manager puts the workers' client certificate into.
+pub(crate) fn connect_certificate_secret(connect: &str) -> String {
+    format!("rivven-connect-{connect}-tls")
 }
 
 /// Pod selector for the workers of a connect.

@@ -98,19 +98,19 @@ reasons! {
     NotAllowedByInstallation needs person => "Take out what the message names, or ask whoever runs the operator to allow it, by the value of its chart that the message names.",
     /// More than one broker is asked for, and this broker version runs standalone only.
     BrokerCannotCluster needs person => "Set `replicas: 1`. Versions from 0.1.0 on are to form clusters; none is released so far.",
-    /// TLS is asked for, and this broker version cannot serve it.
-    BrokerCannotServeTls needs person => "Set `tls.enabled: false` and terminate TLS outside, or use a `version` that serves TLS: those from 0.1.0 on are to; none is released so far.",
+    /// TLS is asked for, and this broker version is not known to serve it between brokers.
+    BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or name a `version` from 0.1.0 on.",
     /// Authentication is asked for in a way that the brokers do not have.
     BrokerCannotAuthenticate needs person => "Take another `auth.mechanism`, as the message says, or a version that has users (from 0.1.0 on; none is released so far); or set `auth.enabled: false`, and say in `networkPolicy.clientsFrom` who may connect.",
     /// The certificate of the brokers cannot be used.
-    CertificateInvalid needs person => "Correct the Secret that the message names. The brokers that run keep what they read when they started.",
+    CertificateInvalid needs person => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the one before would not believe each
     /// other.
     CertificateNotTrusted needs person => "Change the authority in steps, each a rollout: first put the new one into `ca.crt` beside the old one, then change the certificate, then take the old authority out.",
     /// The certificate was asked for and is not there yet.
     CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing or refuse.",
     /// The certificate of the brokers ends within two weeks.
-    CertificateEnding => "Put a newer certificate into the Secret that the spec names; brokers restart onto it in order.",
+    CertificateEnding => "Put a newer certificate into the Secret that the spec names.",
     /// TLS cannot be switched on or off under brokers that run.
     TlsSwitchRefused needs person => "Set `tls.enabled` back; for the other way, make a new cluster.",
     /// Something the spec refers to is missing.

@@ -129,6 +129,9 @@ impl Allowed {
             &spec.version,
             spec.priority_class_name.as_deref(),
         );
+        if spec.tls.issuer_ref.is_some() && !self.issuers {
+            refused.push(refusal("tls.issuerRef", "issuers"));
+        }
         if spec.settings.metrics.service_monitor && !self.service_monitors {
             let field = "settings.metrics.serviceMonitor";
             refused.push(refusal(field, "serviceMonitors"));

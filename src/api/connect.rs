@@ -86,8 +86,8 @@ pub struct RivvenConnectSpec {
     /// Settings of the workers.
     #[serde(default)]
     pub settings: ConnectSettings,
-    /// TLS to the brokers, with `certSecretName` as the client certificate; `issuerRef` and
-    /// `clientCaSecretName` are refused. The released worker (0.0.22) cannot use TLS: it is refused
+    /// TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`;
+    /// `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: it is refused
     /// there.
     #[serde(default)]
     pub tls: TlsSpec,

@@ -361,7 +361,7 @@ impl RivvenConnectSpec {
         }
         if self.tls.enabled && self.tls.cert_secret_name.is_none() && self.tls.issuer_ref.is_none()
         {
-            problems.push("tls.enabled: needs tls.certSecretName".to_owned());
+            problems.push("tls.enabled: needs tls.certSecretName or tls.issuerRef".to_owned());
         }
         let (health, metrics) = (&self.settings.health, &self.settings.metrics);
         if health.enabled && metrics.enabled && health.port == metrics.port {
@@ -399,19 +399,13 @@ impl RivvenConnectSpec {
 
     /// Returns a message for each setting that this operator release does not support.
     pub fn unsupported(&self) -> Vec<String> {
-        let set = [
-            (self.tls.issuer_ref.is_some(), "tls.issuerRef"),
-            (
-                self.tls.client_ca_secret_name.is_some(),
-                "tls.clientCaSecretName",
-            ),
-        ];
-        let field = |(set, field): (bool, &str)| {
-            set.then(|| {
-                format!("{field}: not supported by this release of the operator; take it out")
-            })
-        };
-        set.into_iter().filter_map(field).collect()
+        let why =
+            "tls.clientCaSecretName: not supported by this release of the operator; take it out";
+        self.tls
+            .client_ca_secret_name
+            .iter()
+            .map(|_| why.to_owned())
+            .collect()
     }
 }
 

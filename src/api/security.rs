@@ -32,6 +32,18 @@ pub struct TlsSpec {
 }
 
 impl TlsSpec {
+    /// Returns the same settings with the issuer replaced by the Secret that it writes.
+    pub(crate) fn resolved(&self, cluster: &str) -> Self {
+        if !self.enabled {
+            return Self::default();
+        }
+        Self {
+            cert_secret_name: self.secret(cluster),
+            issuer_ref: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns the Secret with the brokers' certificate, or `None` without TLS.
     pub fn secret(&self, cluster: &str) -> Option<String> {
         let named = || self.cert_secret_name.clone();

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backon::{ConstantBuilder, Retryable};
 use hyper::body::Bytes;
 use rivven_protocol::{Request as Wire, Response};
 
@@ -11,6 +12,7 @@ use super::budget::Budget;
 use super::connection::{Connection, unexpected};
 use super::error::Error;
 use super::session::{Session, limited};
+use super::tls::Tls;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -20,7 +22,16 @@ const TOPIC: &str = "rivven-exchange";
 /// Writes a record, reads it back and returns its offset. If a topic and a text are `given`, the
 /// topic must exist, and the record stays in it.
 pub async fn exchange(
+    broker: (String, u16),
+    given: Option<(String, String)>,
+) -> Result<u64, Error> {
+    exchange_with_tls(broker, None, given).await
+}
+
+/// Like [`exchange`], over TLS if it is configured.
+pub async fn exchange_with_tls(
     (host, port): (String, u16),
+    tls: Option<Tls>,
     given: Option<(String, String)>,
 ) -> Result<u64, Error> {
     let address = BrokerAddress {
@@ -29,16 +40,22 @@ pub async fn exchange(
         host,
         client_port: port,
         api_port: 0,
-        tls: None,
+        tls,
         logins: Vec::new(),
     };
-    let session = limited(Session::open(
-        &Access::Direct,
-        &address,
-        "",
-        Budget::default().of(""),
-    ))
-    .await?;
+    // A Service gets its endpoint a moment after the cluster is Ready.
+    let open = || {
+        limited(Session::open(
+            &Access::Direct,
+            &address,
+            "",
+            Budget::default().of(""),
+        ))
+    };
+    let session = open
+        .retry(ConstantBuilder::new().with_max_times(10))
+        .when(|error| matches!(error, Error::Unreachable(_)))
+        .await?;
     let broker = &session.connection;
     if let Some((topic, text)) = given {
         // Check first, because publishing would auto-create a mistyped topic.

@@ -13,7 +13,7 @@
 //! | `session`, `caller`, `sessions` | calls over the client protocol |
 //! | `worker`, `http`, `admin` | calls over HTTP |
 //! | `remembered`, `listing`, `groups`, `brokers` | cached responses |
-//! | `health`, `topics`, `retention`, `sizes`, `controller`, `canary`, `offsets` | operations on brokers |
+//! | `health`, `topics`, `retention`, `sizes`, `controller`, `canary`, `offsets`, `reports` | operations on brokers |
 
 mod access;
 mod admin;
@@ -38,6 +38,7 @@ mod offsets;
 mod pem;
 mod record_requests;
 mod remembered;
+mod reports;
 mod request;
 mod retention;
 mod secrets;
@@ -62,12 +63,13 @@ pub(crate) use canary::CanaryTopic;
 pub use capabilities::{as_reported, capabilities, capabilities_of};
 pub use descriptions::TopicState;
 pub use error::Error;
-pub use exchange::exchange;
+pub use exchange::{exchange, exchange_with_tls};
 pub use health::Inquiry;
 pub use listing::Listing;
 pub use login::Login;
 pub(crate) use offsets::{Start, commit_start_offsets};
 pub use remembered::Freshness;
+pub(crate) use reports::{ProxyStatus, proxy_status};
 pub use secrets::without_secrets;
 pub use tls::{Certificate, Tls};
 pub use token::Token;

@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use sha2::{Digest, Sha256};
@@ -19,12 +19,59 @@ use super::pem;
 
 /// The TLS client configuration for the brokers of a cluster. Its key is never printed.
 #[derive(Clone)]
-pub struct Tls(Arc<Result<TlsConnector, String>>);
+pub struct Tls {
+    connector: Arc<Result<TlsConnector, String>>,
+    /// The name to verify instead of the host.
+    server_name: Option<Arc<str>>,
+}
 
 impl Tls {
     /// Returns a configuration that fails every connection with `why`, instead of using plaintext.
     pub fn unavailable(why: impl Into<String>) -> Self {
-        Self(Arc::new(Err(why.into())))
+        Self {
+            connector: Arc::new(Err(why.into())),
+            server_name: None,
+        }
+    }
+
+    /// Parses a client's PEM files: the CAs, and its own certificate and key if it has one.
+    pub fn from_pem(
+        authorities: &[u8],
+        identity: Option<(&[u8], &[u8])>,
+        server_name: Option<&str>,
+    ) -> Result<Self, String> {
+        let roots = roots("the CA", &pem::authorities("the CA", authorities)?)?;
+        let identity = match identity {
+            Some((chain, key)) => Some((
+                pem::certificates("the certificate", chain)?,
+                pem::private_key("the key", key)?,
+            )),
+            None => None,
+        };
+        Ok(Self {
+            server_name: server_name.map(Arc::from),
+            ..Self::new(Arc::new(roots), identity)?
+        })
+    }
+
+    fn new(
+        roots: Arc<RootCertStore>,
+        identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    ) -> Result<Self, String> {
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots);
+        let config = match identity {
+            Some((chain, key)) => builder
+                .with_client_auth_cert(chain, key)
+                .map_err(|error| error.to_string())?,
+            None => builder.with_no_client_auth(),
+        };
+        Ok(Self {
+            connector: Arc::new(Ok(Arc::new(config).into())),
+            server_name: None,
+        })
     }
 
     /// Performs the TLS handshake over `stream` with the broker named `host`.
@@ -32,7 +79,12 @@ impl Tls {
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     {
-        let connector = self.0.as_ref().as_ref().map_err(Error::unreachable)?;
+        let host = self.server_name.as_deref().unwrap_or(host);
+        let connector = self
+            .connector
+            .as_ref()
+            .as_ref()
+            .map_err(Error::unreachable)?;
         let name = ServerName::try_from(host.to_owned()).map_err(Error::unreachable)?;
         connector
             .connect(name, stream)
@@ -43,7 +95,7 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_ok() {
+        f.write_str(if self.connector.is_ok() {
             "Tls(…)"
         } else {
             "Tls(unavailable)"
@@ -93,14 +145,7 @@ impl Certificate {
         let roots = Arc::new(roots("ca.crt", &trusted)?);
         CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider())
             .map_err(|error| format!("tls.key is not the key of tls.crt: {error}"))?;
-        let config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| {
-                builder
-                    .with_root_certificates(Arc::clone(&roots))
-                    .with_client_auth_cert(chain.clone(), key)
-            })
-            .map_err(|error| error.to_string())?;
+        let tls = Tls::new(Arc::clone(&roots), Some((chain.clone(), key)))?;
         let mut hash = Sha256::new();
         chain
             .iter()
@@ -116,7 +161,7 @@ impl Certificate {
                 .iter()
                 .take(8)
                 .fold(String::new(), |hex, byte| format!("{hex}{byte:02x}")),
-            tls: Tls(Arc::new(Ok(TlsConnector::from(Arc::new(config))))),
+            tls,
         })
     }
 

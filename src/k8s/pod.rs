@@ -41,8 +41,13 @@ pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
 
 /// Returns the observation of a broker's pod.
 pub fn facts(pod: &Pod) -> fsm::Pod {
+    container_facts(pod, names::CONTAINER)
+}
+
+/// Returns the observation of a pod, with the state of the container `name`.
+pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
     let status = pod.status.as_ref();
-    let container = container_status(pod);
+    let container = container_status(pod, name);
     let ready = condition(pod, "Ready");
     fsm::Pod {
         uid: pod.uid().unwrap_or_default(),
@@ -98,24 +103,28 @@ pub fn facts(pod: &Pod) -> fsm::Pod {
 
 /// Returns the id of the running container, which changes with every restart.
 pub fn container_id(pod: &Pod) -> Option<&str> {
-    let container = container_status(pod)?;
+    let container = container_status(pod, names::CONTAINER)?;
     container.state.as_ref()?.running.as_ref()?;
     container.container_id.as_deref()
 }
 
 /// Returns when the running container started.
 pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
-    let running = container_status(pod)?.state.as_ref()?.running.as_ref()?;
+    let running = container_status(pod, names::CONTAINER)?
+        .state
+        .as_ref()?
+        .running
+        .as_ref()?;
     running.started_at.as_ref().map(time)
 }
 
-fn container_status(pod: &Pod) -> Option<&ContainerStatus> {
+pub(crate) fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     pod.status
         .as_ref()?
         .container_statuses
         .as_ref()?
         .iter()
-        .find(|c| c.name == names::CONTAINER)
+        .find(|c| c.name == name)
 }
 
 fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
@@ -146,12 +155,16 @@ fn state(state: &ContainerState) -> fsm::Container {
 fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     let ended = |state: &Option<ContainerState>| state.as_ref().and_then(|s| s.terminated.clone());
     let exit = ended(&container.state).or_else(|| ended(&container.last_state))?;
+    let which = match container.name.as_str() {
+        names::CONTAINER => String::new(),
+        name => format!(" -c {name}"),
+    };
     Some(fsm::LastExit {
         code: exit.exit_code,
         reason: exit.reason.unwrap_or_default(),
         log: last_error(exit.message.as_deref().unwrap_or_default()),
         command: format!(
-            "kubectl logs -n {} {} -p",
+            "kubectl logs -n {} {}{which} -p",
             pod.namespace().unwrap_or_default(),
             pod.name_any()
         ),

@@ -58,3 +58,37 @@ pub(crate) fn set_non_empty<const N: usize>(pod: &mut Value, fields: [(&str, Val
         }
     }
 }
+
+/// Appends to a list, which need not exist yet.
+pub(crate) fn push(list: &mut Value, entry: Value) {
+    match list {
+        Value::Array(entries) => entries.push(entry),
+        _ => *list = Value::Array(vec![entry]),
+    }
+}
+
+/// Adds a volume to a pod, and mounts it read-only in the first container.
+pub(crate) fn mount(pod: &mut Value, path: &str, volume: Value) {
+    let mount = json!({ "name": volume["name"], "mountPath": path, "readOnly": true });
+    push(&mut pod["containers"][0]["volumeMounts"], mount);
+    push(&mut pod["volumes"], volume);
+}
+
+/// Selects keys of a Secret or ConfigMap for a volume.
+pub(crate) fn items(keys: &[&str]) -> Value {
+    keys.iter()
+        .map(|key| json!({ "key": key, "path": key }))
+        .collect()
+}
+
+/// Returns the volume of a TLS client: the CAs in a ConfigMap, and its own certificate, if any.
+pub(crate) fn client_tls_volume(config_map: &str, secret: Option<&str>) -> Value {
+    let mut sources = json!([{ "configMap": { "name": config_map, "items": items(&["ca.crt"]) } }]);
+    if let Some(name) = secret {
+        push(
+            &mut sources,
+            json!({ "secret": { "name": name, "items": items(&["tls.crt", "tls.key"]) } }),
+        );
+    }
+    json!({ "name": "tls", "projected": { "defaultMode": 0o440, "sources": sources } })
+}

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 
 use super::caches::Caches;
 use super::caches::shallow::Each;
+use super::compare;
 use super::error::ObserveError;
-use super::key::{Namespaced, identity};
-use super::read_cache::ReadCache;
+use super::key::{Namespaced, ObjectKey, identity};
+use super::read_cache::{ReadCache, memory_of};
 
 /// The source from which an observation reads objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +66,27 @@ impl Reader {
             None => self.json(kind, namespace, name).await,
             found => Ok(found),
         }
+    }
+
+    /// Returns a cert-manager Certificate. The kind is not watched, so one that is as `desired` is cached.
+    pub(crate) async fn certificate(
+        &self,
+        owner: ObjectKey<'_>,
+        desired: &Value,
+    ) -> Result<Option<Value>, ObserveError> {
+        let (key, is_current) = (owner.cache_key("Certificate"), |live: &Value| {
+            compare::is_current(desired, live)
+        });
+        if let Some(live) = self.cache.get::<Value>(&key).filter(is_current) {
+            return Ok(Some(live));
+        }
+        self.cache.remove(&key);
+        let name = desired["metadata"]["name"].as_str().unwrap_or_default();
+        let live = self.json("Certificate", owner.namespace, name).await?;
+        if let Some(live) = live.as_ref().filter(|live| is_current(live)) {
+            self.cache.insert(key, live.clone(), memory_of(live));
+        }
+        Ok(live)
     }
 
     /// Returns an owned object from the API server.

@@ -1,6 +1,7 @@
 //! The command line. Every flag of the operator itself also has an environment variable.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ pub struct ProbeArgs {
 /// With whom.
 #[derive(Clone, Debug, Args, PartialEq, Eq)]
 pub struct ExchangeArgs {
-    /// Where clients reach the broker, without TLS and login.
+    /// Where clients reach the broker.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub broker: (String, u16),
     /// Write to a topic that exists, and leave the record there. Without it a topic is made for the
@@ -62,6 +63,18 @@ pub struct ExchangeArgs {
     /// What the record says.
     #[arg(long, requires = "topic")]
     pub text: Option<String>,
+    /// Use TLS, and trust the CAs in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+    /// The client certificate, for mutual TLS.
+    #[arg(long, value_name = "FILE", requires_all = ["tls_ca", "tls_key"])]
+    pub tls_cert: Option<PathBuf>,
+    /// The key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// The name in the broker's certificate, if it is not the host of --broker.
+    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    pub tls_server_name: Option<String>,
 }
 
 /// How the operator runs.
@@ -128,8 +141,8 @@ pub struct RunArgs {
     )]
     pub volume_figures_account: String,
 
-    /// The image that holds /rivven-backup, by which backups are made: the operator's own. Empty: none
-    /// are made.
+    /// The image that holds /rivven-backup and /rivven-proxy: the operator's own. Empty: backups, and
+    /// TLS for released brokers, are refused.
     #[arg(
         long,
         env = "BACKUP_IMAGE",

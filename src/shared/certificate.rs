@@ -3,14 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Secret;
+use chrono::{DateTime, Utc};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt;
 use rivven_fsm::cluster::Prerequisite;
 
 use crate::api::TlsSpec;
-use crate::broker::{Certificate, Tls};
+use crate::broker::{Certificate, ProxyStatus, Tls};
+use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
+use crate::names;
 
 /// A cached certificate or login expires at this age, because it may have been rotated.
 pub(crate) const SECRET_MAX_AGE: Duration = Duration::from_secs(50);
@@ -59,11 +63,24 @@ pub(crate) async fn cached_certificate(
     tls: &TlsSpec,
 ) -> Option<Result<Arc<Certificate>, SecretError>> {
     let secret = tls.secret(cluster.name)?;
-    let what = format!(
-        "certificate in {secret} and {:?}",
-        tls.client_ca_secret_name
-    );
-    let key = Key::shared(cluster.namespace, what);
+    match served(reader, cluster, tls) {
+        Some(Served {
+            status: ProxyStatus {
+                error: Some(why), ..
+            },
+            ..
+        }) => {
+            return Some(Err(SecretError::Invalid(format!(
+                "Secret {secret}: {why}; the proxy keeps the previous certificate"
+            ))));
+        }
+        Some(Served {
+            certificate: Some(certificate),
+            ..
+        }) => return Some(Ok(certificate)),
+        _ => {}
+    }
+    let key = Key::shared(cluster.namespace, cache_name(cluster, tls));
     if let Some(certificate) = reader.cache.newer_than(&key, SECRET_MAX_AGE) {
         return Some(Ok(certificate));
     }
@@ -75,14 +92,14 @@ pub(crate) async fn cached_certificate(
     )
     .await;
     if let Ok(certificate) = &read {
-        // It is held three times: as PEM, parsed, and in the TLS configuration.
-        let bytes = 3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES;
-        reader.cache.insert(key, Arc::clone(certificate), bytes);
+        reader
+            .cache
+            .insert(key, Arc::clone(certificate), memory_of(certificate));
     }
     Some(read)
 }
 
-async fn read_certificate(
+pub(crate) async fn read_certificate(
     reader: &Reader,
     namespace: &str,
     secret: &str,
@@ -137,8 +154,100 @@ pub(crate) async fn client_tls(
     cluster: ObjectKey<'_>,
     tls: &TlsSpec,
 ) -> Option<Tls> {
+    if let Some(certificate) = served(reader, cluster, tls).and_then(|served| served.certificate) {
+        return Some(certificate.tls.clone());
+    }
     Some(match cached_certificate(reader, cluster, tls).await? {
         Ok(certificate) => certificate.tls.clone(),
         Err(error) => Tls::unavailable(error.message()),
     })
+}
+
+/// The last status of a cluster's proxy, and the last valid certificate in its Secret.
+#[derive(Clone)]
+struct Served {
+    status: ProxyStatus,
+    certificate: Option<Arc<Certificate>>,
+}
+
+fn served(reader: &Reader, cluster: ObjectKey<'_>, tls: &TlsSpec) -> Option<Served> {
+    tls.enabled.then(|| {
+        reader
+            .cache
+            .get(&cluster.cache_key(cache_name(cluster, tls)))
+    })?
+}
+
+/// Reads the certificate again if the proxy has loaded new files. Like the proxy, the operator keeps
+/// the previous certificate if the new one is not valid for `host`.
+pub(crate) async fn follow_proxy(
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
+    tls: &TlsSpec,
+    status: ProxyStatus,
+    (host, now): (&str, DateTime<Utc>),
+) {
+    let before = served(reader, cluster, tls);
+    let is_known = before
+        .as_ref()
+        .is_some_and(|before| before.status.files == status.files && before.status.error.is_none());
+    let mut certificate = before.and_then(|before| before.certificate);
+    if let Some(secret) = tls
+        .secret(cluster.name)
+        .filter(|_| !is_known && status.error.is_none())
+    {
+        match read_certificate(
+            reader,
+            cluster.namespace,
+            &secret,
+            tls.client_ca_secret_name.as_deref(),
+        )
+        .await
+        {
+            Ok(read) if read.problem(host, now).is_none() => certificate = Some(read),
+            // The Secret has changed again since the kubelet copied it.
+            _ => return,
+        }
+    }
+    let bytes = certificate.as_deref().map_or(0, memory_of);
+    reader.cache.insert(
+        cluster.cache_key(cache_name(cluster, tls)),
+        Served {
+            status,
+            certificate,
+        },
+        bytes,
+    );
+}
+
+/// Returns the settings of a pod's TLS proxy, if it has one.
+pub(crate) fn proxy_tls(pod: &Pod) -> Option<TlsSpec> {
+    serde_json::from_str(pod.annotations().get(names::TLS_PROXY)?).ok()
+}
+
+/// Returns the TLS settings that clients need now. They differ from the `accepted` ones while a
+/// restart waits for its maintenance window.
+pub(crate) fn served_tls(caches: &Caches, cluster: ObjectKey<'_>, accepted: &TlsSpec) -> TlsSpec {
+    match caches
+        .pods
+        .get(cluster.namespace, &names::pod(cluster.name, 0))
+    {
+        Some(pod) if !pod.annotations().contains_key(names::CERTIFICATE_HASH) => {
+            proxy_tls(&pod).unwrap_or_default()
+        }
+        _ => accepted.resolved(cluster.name),
+    }
+}
+
+fn cache_name(cluster: ObjectKey<'_>, tls: &TlsSpec) -> String {
+    format!(
+        "certificate in {:?} and {:?}",
+        tls.secret(cluster.name),
+        tls.client_ca_secret_name
+    )
+}
+
+/// A certificate is held three times: as PEM, parsed, and in the TLS configuration.
+fn memory_of(certificate: &Certificate) -> usize {
+    3 * (certificate.shown.len() + certificate.authorities.len()) + KEY_BYTES
 }

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret};
-use crate::api::RivvenClusterSpec;
+use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret, served_tls};
+use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Login, Tls};
 use crate::k8s::caches::Caches;
 use crate::k8s::compare;
@@ -70,12 +70,13 @@ pub(crate) async fn read_users(
 /// Returns the credentials for brokers that run with `spec`. `previous` is the login from before
 /// the Secret changed, which is needed because brokers read their users only at startup.
 pub(crate) async fn credentials_for(
+    caches: &Caches,
     reader: &Reader,
     cluster: ObjectKey<'_>,
     spec: &RivvenClusterSpec,
     previous: Option<&Login>,
 ) -> Credentials {
-    let tls = client_tls(reader, cluster, &spec.tls).await;
+    let tls = client_tls(reader, cluster, &served_tls(caches, cluster, &spec.tls)).await;
     let Some(secret) = spec.users() else {
         return Credentials {
             tls,
@@ -121,9 +122,13 @@ pub(crate) async fn running_credentials(
         )
         .ok()
     };
-    match spec() {
-        Some(spec) => credentials_for(reader, cluster, &spec, previous).await,
-        None => Credentials::default(),
+    if let Some(spec) = spec() {
+        return credentials_for(caches, reader, cluster, &spec, previous).await;
+    }
+    let tls = served_tls(caches, cluster, &TlsSpec::default());
+    Credentials {
+        tls: Box::pin(client_tls(reader, cluster, &tls)).await,
+        logins: Vec::new(),
     }
 }
 

@@ -153,8 +153,8 @@ fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
 }
 
 fn broker_cannot_serve_tls(c: &Candidate) -> Option<String> {
-    (c.requested.tls && !c.capabilities.tls).then(|| {
-        format!("Rivven {} cannot serve TLS: set tls.enabled to false and terminate TLS outside; versions from 0.1.0 on are to serve it", c.requested.version)
+    (c.requested.tls && !c.capabilities.tls && !c.capabilities.uses_tls_proxy()).then(|| {
+        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, or name a version from 0.1.0 on", c.requested.version)
     })
 }
 

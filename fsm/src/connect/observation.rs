@@ -72,6 +72,8 @@ pub enum Object {
     /// Deployment `rivven-connect-{name}`, or `rivven-connect-{name}-w{i}`, or a Job of such a
     /// name: see [`is_job()`].
     Worker(u32),
+    /// cert-manager's Certificate `rivven-connect-{name}`, where the spec names an issuer.
+    Certificate,
 }
 
 impl Object {
@@ -81,6 +83,7 @@ impl Object {
             Self::Secret(_) => "Secret",
             Self::ConfigMap => "ConfigMap",
             Self::Service => "Service",
+            Self::Certificate => "Certificate",
             Self::ServiceMonitor => "ServiceMonitor",
             Self::Worker(index) if is_job(index) => "Job",
             Self::Worker(_) => "Deployment",

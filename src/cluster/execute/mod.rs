@@ -49,7 +49,10 @@ pub(crate) async fn cluster_step(
         step,
     )
     .await?;
-    let outcome = run_step(executor, cluster, view, brokers, step).await;
+    let outcome = match races::ensure_proxy_can_start(executor, view, step).await {
+        Ok(()) => run_step(executor, cluster, view, brokers, step).await,
+        Err(error) => Err(error),
+    };
     remember_outcome(executor, step, outcome)
 }
 

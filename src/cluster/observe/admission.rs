@@ -11,7 +11,7 @@ use super::history::{Halt, Revision};
 use super::references::References;
 use super::stored::Stored;
 use crate::api::quantity::bytes;
-use crate::api::{Allowed, RivvenClusterSpec};
+use crate::api::{Allowed, AuthMechanism, RivvenClusterSpec};
 use crate::broker::capabilities;
 use crate::cluster::render;
 use crate::names;
@@ -134,6 +134,11 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
             "annotation {}: {problem}",
             capabilities::ANNOTATION
         ));
+    }
+    // The proxy verifies client certificates, so the broker needs no users for them.
+    let auth = &requested.spec.auth;
+    if requested.has_proxy() && auth.mechanism == Some(AuthMechanism::Mtls) && !auth.rbac.enabled {
+        spec.auth = false;
     }
     spec.unsupported.extend(stored.unsupported.iter().cloned());
     let clusters = match &stored.history.accepted {

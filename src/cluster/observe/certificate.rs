@@ -123,8 +123,10 @@ pub(super) fn in_use(set: Option<&Value>, map: Option<&Value>) -> Option<render:
     let annotations = set?.pointer("/spec/template/metadata/annotations")?;
     let text = |key: &str| map?["data"].get(key)?.as_str().map(str::to_owned);
     Some(render::Material {
+        // Behind a proxy, the certificate is not part of the pod template.
         hash: annotations
-            .get(names::CERTIFICATE_HASH)?
+            .get(names::CERTIFICATE_HASH)
+            .or(annotations.get(names::TLS_PROXY))?
             .as_str()?
             .to_owned(),
         authorities: text(names::AUTHORITIES_KEY)?,

@@ -12,6 +12,7 @@ use super::admission::Chosen;
 use super::brokers::Reported;
 use super::history::{self, Revision};
 use super::live::cached_object;
+use super::proxy;
 use super::stored::Stored;
 use super::upgrade::UpgradeFrom;
 use crate::api::quantity::bytes;
@@ -110,6 +111,9 @@ pub(super) fn render_desired(
     {
         add_acls(&observer.caches, &observer.memory, stored.cluster, map);
     }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap) {
+        proxy::keep_served_certificate(&observer.caches, stored.key, &revision.spec.tls, map);
+    }
     let risks = revision.risks(&input);
     let restart = restart_command(input.namespace, input.name);
     Desired {
@@ -162,6 +166,10 @@ fn adjust(
     reported: &Reported,
     storage_bytes: u64,
 ) {
+    render::proxy::set_image(
+        &mut set["spec"]["template"],
+        revision.proxy_image.as_deref(),
+    );
     // A recreated StatefulSet must adopt all running brokers.
     let running = reported
         .brokers

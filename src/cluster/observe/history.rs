@@ -49,6 +49,13 @@ pub struct Revision {
         skip_serializing_if = "Generation::is_first"
     )]
     pub(super) generation: Generation,
+    /// The image of the TLS proxy. Like the generation, it changes only when brokers restart anyway.
+    #[serde(
+        rename = "proxyImage",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) proxy_image: Option<String>,
 }
 
 impl Revision {
@@ -81,6 +88,10 @@ impl Revision {
         )
     }
 
+    pub(super) fn has_proxy(&self) -> bool {
+        self.spec.tls.enabled && self.capabilities().uses_tls_proxy()
+    }
+
     /// Returns the render input for this revision.
     pub(super) fn input<'a>(&'a self, of: &render::Input<'a>) -> render::Input<'a> {
         render::Input {
@@ -109,7 +120,9 @@ impl Revision {
 
     /// Renders the pod template at the given generation.
     fn at(&self, generation: Generation, input: &render::Input<'_>) -> Value {
-        render::template(generation, &self.input(input))
+        let mut template = render::template(generation, &self.input(input));
+        render::proxy::set_image(&mut template, self.proxy_image.as_deref());
+        template
     }
 
     /// Returns true if a newer operator rendered the pods before a downgrade. They stay unchanged.
@@ -178,6 +191,7 @@ impl History {
             spec: cluster.spec.clone(),
             overrides: annotation.cloned(),
             generation: Generation::NEWEST,
+            proxy_image: None,
         };
         let is_standalone = |revision: &Revision| {
             revision.spec.replicas == 1 && !revision.capabilities().clustering
@@ -225,11 +239,18 @@ impl History {
         let Some(accepted) = self.accepted.as_ref().filter(|_| !self.stopped) else {
             return with(Generation::NEWEST);
         };
+        let kept = |generation| {
+            let mut kept = with(generation);
+            if revision.has_proxy() {
+                kept.proxy_image.clone_from(&accepted.proxy_image);
+            }
+            kept
+        };
         let mut before = accepted.at(accepted.generation, input);
         let after = if revision.has_same_spec(accepted) {
             before.clone()
         } else {
-            revision.at(accepted.generation, input)
+            kept(accepted.generation).at(accepted.generation, input)
         };
         if let (Some(pod_annotations), Some(annotations)) = (
             &self.pod_annotations,
@@ -244,9 +265,9 @@ impl History {
         match after == before {
             // Without a live template, a newer operator's generation cannot be kept.
             true if self.pod_annotations.is_none() => {
-                with(accepted.generation.min(Generation::NEWEST))
+                kept(accepted.generation.min(Generation::NEWEST))
             }
-            true => with(accepted.generation),
+            true => kept(accepted.generation),
             false => with(Generation::NEWEST),
         }
     }

@@ -4,6 +4,7 @@
 //! | Stage | Result | Waits for |
 //! |---|---|---|
 //! | `stored` | the StatefulSet and the spec history | the API server, on a cache miss |
+//! | `proxy` | whether the certificate has changed | the TLS proxy |
 //! | `references` | each referenced Secret and ConfigMap | the API server |
 //! | `brokers` | health, membership and partitions | the brokers |
 //! | `image_check` | whether a new image runs | the API server, if its pod is slow |
@@ -28,6 +29,7 @@ mod image_check;
 pub(crate) mod live;
 mod monitor;
 mod objects;
+mod proxy;
 mod references;
 mod restore;
 mod stored;
@@ -92,6 +94,7 @@ pub async fn observe_cluster(
     now: DateTime<Utc>,
 ) -> Result<ClusterView, ObserveError> {
     let stored = read_stored(observer, cluster).await?;
+    Box::pin(proxy::poll(observer, stored.key, now)).await;
     let references = read_references(&observer.reader, stored.key, stored.specs()).await;
     let mut reported = query_brokers(observer, &stored).await;
 
@@ -137,6 +140,7 @@ pub async fn observe_cluster(
         &mut reported.brokers,
     )
     .await;
+    proxy::add_fault(&observer.caches, stored.key, &mut reported.brokers, now);
     Ok(build_view(
         observer,
         stored,

@@ -151,6 +151,7 @@ async fn compare_others(
     let found = others.map(|(object, rendered)| async move {
         let live = match object {
             Object::StatefulSet => Ok(stored.live_set.clone()),
+            Object::Certificate => observer.reader.certificate(stored.key, rendered).await,
             _ => live_object(&observer.caches, &observer.reader, stored.key, *object).await,
         };
         (*object, rendered, live)

@@ -39,7 +39,7 @@ pub(super) struct Stored<'a> {
     pub(super) carry_over: Option<Value>,
     /// Clients in other namespaces are denied unless the spec lists them, even if it lists none.
     pub(super) closed: bool,
-    /// The reasons why the brokers or this operator cannot restore a new cluster.
+    /// The reasons why the brokers or this operator cannot carry out the requested spec.
     pub(super) unsupported: Vec<String>,
     /// The recorded replica moves.
     pub(super) moves: Vec<fsm::Move>,
@@ -67,18 +67,35 @@ pub(super) async fn read_stored<'a>(
         History::of,
     );
     let recorded = cluster.annotations().get(names::MOVES);
+    let mut requested = history.requested(cluster);
+    let mut unsupported = if history.accepted.is_none() {
+        restore_unsupported(&observer.reader, &observer.settings, &cluster.spec)
+    } else {
+        Vec::new()
+    };
+    if requested.has_proxy() {
+        let running = history
+            .accepted
+            .as_ref()
+            .and_then(|accepted| accepted.proxy_image.as_deref());
+        requested.proxy_image = observer
+            .settings
+            .backup_image
+            .as_deref()
+            .or(running)
+            .map(str::to_owned);
+        if requested.proxy_image.is_none() && !observer.reader.plan_only {
+            unsupported.push("tls.enabled: this operator does not know the image of the TLS proxy: start it with --backup-image, as its chart does".to_owned());
+        }
+    }
     Ok(Stored {
         cluster,
         key,
         stateful_set,
-        requested: history.requested(cluster),
+        requested,
         is_first_pod: history.proven.is_none()
             && is_first_pod(&observer.caches, cluster).unwrap_or(false),
-        unsupported: if history.accepted.is_none() {
-            restore_unsupported(&observer.reader, &observer.settings, &cluster.spec)
-        } else {
-            Vec::new()
-        },
+        unsupported,
         history,
         live_material: certificate::in_use(own, map.as_ref()),
         closed: is_new || cluster.annotations().contains_key(names::CLIENTS),

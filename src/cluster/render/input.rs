@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rivven_fsm::cluster::Capabilities;
 
 use crate::api::RivvenClusterSpec;
+use crate::api::cluster::IpFamilyPolicy;
 use crate::k8s::metadata::Owner;
 
 /// The values that the objects are rendered from.
@@ -43,6 +44,22 @@ pub struct Material {
 }
 
 impl Input<'_> {
+    pub(super) const fn has_proxy(&self) -> bool {
+        self.spec.tls.enabled && self.capabilities.uses_tls_proxy()
+    }
+
+    pub(super) const fn broker_serves_tls(&self) -> bool {
+        self.spec.tls.enabled && !self.has_proxy()
+    }
+
+    /// `[::]` accepts IPv4 too (observed on 0.0.22), but cannot be bound on a kernel without IPv6.
+    pub(super) const fn any_address(&self) -> &'static str {
+        match self.spec.ip_family_policy {
+            Some(IpFamilyPolicy::PreferDualStack) => "[::]",
+            _ => "0.0.0.0",
+        }
+    }
+
     pub(super) fn owner(&self) -> Owner<'_> {
         Owner {
             kind: "RivvenCluster",

@@ -5,6 +5,7 @@ pub(crate) mod image_check;
 mod input;
 mod objects;
 mod pod;
+pub(crate) mod proxy;
 pub(crate) mod restore;
 
 pub use generation::Generation;

@@ -4,10 +4,11 @@ use serde_json::{Map, Value, json};
 
 use super::generation::Generation;
 use super::input::Input;
+use super::proxy;
 use crate::api::AuthMechanism;
-use crate::api::cluster::IpFamilyPolicy;
 use crate::api::common::reference;
-use crate::k8s::{metadata, pod_spec};
+use crate::k8s::metadata;
+use crate::k8s::pod_spec::{self, mount, push};
 use crate::names;
 
 /// The mount path of the data volume, which is the image's data directory.
@@ -46,13 +47,16 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
         "containers": [container(input)],
         "volumes": [{ "name": "config", "configMap": { "name": names::config_map(input.name) } }],
     });
-    if let Some(secret) = spec.tls.secret(input.name) {
-        let key = |key: &str| json!({ "key": key, "path": key });
-        let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": [key("tls.crt"), key("tls.key")] });
-        pod["volumes"]
-            .as_array_mut()
-            .into_iter()
-            .for_each(|all| all.push(json!({ "name": "tls", "secret": only })));
+    let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
+    if input.has_proxy() {
+        proxy::add(&mut pod, input);
+        annotations.insert(
+            names::TLS_PROXY.to_owned(),
+            json!(spec.tls.resolved(input.name)).to_string(),
+        );
+    } else if let Some(secret) = spec.tls.secret(input.name) {
+        let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": pod_spec::items(&["tls.crt", "tls.key"]) });
+        mount(&mut pod, TLS_DIR, json!({ "name": "tls", "secret": only }));
     }
     let optional = [
         ("imagePullSecrets", json!(spec.image_pull_secrets)),
@@ -66,13 +70,12 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
         pod["topologySpreadConstraints"] = spread;
     }
     pod["affinity"] = affinity(generation, input);
-    let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
     annotations.extend(
         input
             .restarted_at
             .map(|value| (names::RESTARTED_AT.to_owned(), value.to_owned())),
     );
-    let certificate = input.certificate.filter(|_| spec.tls.enabled);
+    let certificate = input.certificate.filter(|_| input.broker_serves_tls());
     annotations.extend(
         certificate
             .map(|certificate| (names::CERTIFICATE_HASH.to_owned(), certificate.hash.clone())),
@@ -110,8 +113,7 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     let by_certificate = spec.auth.enabled && spec.auth.mechanism == Some(AuthMechanism::Mtls);
     if generation >= Generation::APART && by_certificate {
         push(
-            &mut pod,
-            VARIABLES,
+            &mut pod["containers"][0]["env"],
             json!({ "name": "RIVVEN_NO_REQUIRE_AUTH", "value": "true" }),
         );
     }
@@ -128,40 +130,18 @@ fn skip_replay(pod: &mut Value) {
     let wal = format!("{DATA_DIR}/wal");
     let item = json!({ "path": "lsn", "fieldRef": { "apiVersion": "v1", "fieldPath": format!("metadata.annotations['{}']", names::REPLAYED) } });
     push(
-        pod,
-        VOLUMES,
+        &mut pod["volumes"],
         json!({ "name": "replayed", "downwardAPI": { "items": [item] } }),
     );
     push(
-        pod,
-        MOUNTS,
+        &mut pod["containers"][0]["volumeMounts"],
         json!({ "name": "data", "mountPath": wal, "subPath": "wal" }),
     );
     let file = format!("{wal}/.last_replayed_lsn");
     push(
-        pod,
-        MOUNTS,
+        &mut pod["containers"][0]["volumeMounts"],
         json!({ "name": "replayed", "mountPath": file, "subPath": "lsn", "readOnly": true }),
     );
-}
-
-const VARIABLES: &str = "/containers/0/env";
-const VOLUMES: &str = "/volumes";
-const MOUNTS: &str = "/containers/0/volumeMounts";
-
-fn mount(pod: &mut Value, path: &str, volume: Value) {
-    push(
-        pod,
-        MOUNTS,
-        json!({ "name": volume["name"], "mountPath": path, "readOnly": true }),
-    );
-    push(pod, VOLUMES, volume);
-}
-
-fn push(pod: &mut Value, list: &str, entry: Value) {
-    if let Some(list) = pod.pointer_mut(list).and_then(Value::as_array_mut) {
-        list.push(entry);
-    }
 }
 
 fn spread(generation: Generation, input: &Input<'_>) -> Option<Value> {
@@ -202,17 +182,14 @@ fn container(input: &Input<'_>) -> Value {
     let spec = input.spec;
     let port =
         |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mut mounts = vec![
+    let mounts = vec![
         json!({ "name": "data", "mountPath": DATA_DIR }),
         json!({ "name": "config", "mountPath": CONFIG_DIR, "readOnly": true }),
     ];
-    if spec.tls.enabled {
-        mounts.push(json!({ "name": "tls", "mountPath": TLS_DIR, "readOnly": true }));
-    }
+
     let mut container = json!({
         "name": names::CONTAINER,
         "image": reference(&spec.image, &spec.version),
-        "ports": [port("client", names::CLIENT_PORT), port("cluster", names::CLUSTER_PORT), port("metrics", names::API_PORT)],
         "env": environment(input),
         "volumeMounts": mounts,
         "securityContext": {
@@ -223,6 +200,13 @@ fn container(input: &Input<'_>) -> Value {
         // Shows users the last log lines of a broker that fails.
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
+    if !input.has_proxy() {
+        container["ports"] = json!([
+            port("client", names::CLIENT_PORT),
+            port("cluster", names::CLUSTER_PORT),
+            port("metrics", names::API_PORT)
+        ]);
+    }
     probes(input, &mut container);
     if let Some(policy) = spec.image_pull_policy {
         container["imagePullPolicy"] = json!(policy);
@@ -239,7 +223,10 @@ fn probes(input: &Input<'_>, container: &mut Value) {
     // The kubelet can probe the HTTP API: it needs no client certificate (per the released source).
     let get = |path: &str| {
         let mut get = json!({ "path": path, "port": "metrics" });
-        if input.spec.tls.enabled {
+        if input.has_proxy() {
+            // The kubelet looks up port names in the probed container only.
+            get["port"] = json!(names::API_PORT);
+        } else if input.spec.tls.enabled {
             get["scheme"] = json!("HTTPS");
         }
         get
@@ -248,6 +235,12 @@ fn probes(input: &Input<'_>, container: &mut Value) {
     let path = |split_path: &'static str| if split { split_path } else { "/health" };
     container["startupProbe"] = json!({ "httpGet": get(path("/health/startup")), "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 300 });
     container["livenessProbe"] = json!({ "httpGet": get(path("/health/live")), "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 3 });
+    if input.has_proxy() {
+        // The proxy's readiness probe checks the broker's client port. The broker's probe passes
+        // through the proxy, so a proxy that hangs must be restarted first.
+        container["livenessProbe"]["failureThreshold"] = json!(18);
+        return;
+    }
     // The released broker stays "healthy" without a client port (observed on 0.0.22), so readiness
     // probes that port. A readiness endpoint is probed every second, because a rollout waits for
     // each broker to be ready, and a probe that comes just too early costs a whole period.
@@ -261,13 +254,16 @@ fn probes(input: &Input<'_>, container: &mut Value) {
 fn environment(input: &Input<'_>) -> Value {
     let spec = input.spec;
     let config = &spec.config;
-    // `[::]` accepts IPv4 too (observed on 0.0.22), but cannot be bound on a kernel without IPv6.
-    let everywhere = if spec.ip_family_policy == Some(IpFamilyPolicy::PreferDualStack) {
-        "[::]"
+    let (host, client_port, api_port) = if input.has_proxy() {
+        (
+            "127.0.0.1",
+            proxy::BROKER_CLIENT_PORT,
+            proxy::BROKER_API_PORT,
+        )
     } else {
-        "0.0.0.0"
+        (input.any_address(), names::CLIENT_PORT, names::API_PORT)
     };
-    let any = |port: u16| format!("{everywhere}:{port}");
+    let bind = |port: u16| format!("{host}:{port}");
     let mut variables: Vec<Value> = vec![
         json!({ "name": "RIVVEN_NODE_ID", "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.name" } } }),
         json!({
@@ -284,9 +280,9 @@ fn environment(input: &Input<'_>) -> Value {
         "RIVVEN_MODE",
         if clustering { "cluster" } else { "standalone" }.to_owned(),
     );
-    set("RIVVEN_BIND", any(names::CLIENT_PORT));
-    set("RIVVEN_CLUSTER_BIND", any(names::CLUSTER_PORT));
-    set("RIVVEN_API_BIND", any(names::API_PORT));
+    set("RIVVEN_BIND", bind(client_port));
+    set("RIVVEN_CLUSTER_BIND", bind(names::CLUSTER_PORT));
+    set("RIVVEN_API_BIND", bind(api_port));
     set("RIVVEN_DATA_DIR", DATA_DIR.to_owned());
     set(
         "RIVVEN_DEFAULT_PARTITIONS",
@@ -332,7 +328,7 @@ fn environment(input: &Input<'_>) -> Value {
         // Use the Service, because a list of brokers would restart them all on each scale-out.
         set("RIVVEN_SEEDS", format!("{service}:{}", names::CLUSTER_PORT));
     }
-    if spec.tls.enabled {
+    if input.broker_serves_tls() {
         set("RIVVEN_TLS_ENABLED", "true".to_owned());
         set("RIVVEN_TLS_CERT", format!("{TLS_DIR}/tls.crt"));
         set("RIVVEN_TLS_KEY", format!("{TLS_DIR}/tls.key"));

@@ -6,6 +6,7 @@ use super::input::Input;
 use super::pod;
 use crate::api::backup::RestoreFrom;
 use crate::k8s::metadata;
+use crate::k8s::pod_spec::push;
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
@@ -82,19 +83,13 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
             pod[field] = value.clone();
         }
     }
-    add(
+    push(
         &mut pod["volumes"],
         json!({ "name": "data", "persistentVolumeClaim": { "claimName": names::claim(input.name, 0) } }),
     );
-    add(
+    push(
         &mut pod["containers"][0]["volumeMounts"],
         json!({ "name": "data", "mountPath": pod::DATA_DIR }),
     );
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec })
-}
-
-fn add(list: &mut Value, entry: Value) {
-    let mut entries = list.as_array().cloned().unwrap_or_default();
-    entries.push(entry);
-    *list = json!(entries);
 }

@@ -2,6 +2,7 @@
 //! topics of its connectors, their placement, and the desired objects.
 
 mod connectors;
+mod issuer;
 mod leftovers;
 mod matching;
 mod objects;
@@ -289,7 +290,9 @@ async fn add_desired(
         view,
     )
     .await?;
-    compare_connect(observer, key, reading, view).await
+    issuer::add_broker_ca(&observer.caches, connect, view);
+    compare_connect(observer, key, reading, view).await?;
+    issuer::require_secret(observer, key, view).await
 }
 
 /// Renders the desired objects. `noted` lists the unwatched objects that are recorded as created.

@@ -38,6 +38,14 @@ pub(super) async fn compare_connect(
             Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
                 view.live.get(object).cloned()
             }
+            Object::Certificate => match observer.reader.certificate(connect, desired).await {
+                Err(ObserveError::NoSuchKind { .. }) => {
+                    let why = "tls.issuerRef: cert-manager is not installed; install it, or set tls.certSecretName";
+                    view.observation.requested.unsupported.push(why.to_owned());
+                    None
+                }
+                found => found?,
+            },
             Object::Service | Object::Worker(_) => {
                 connect_object(
                     &observer.caches,
@@ -137,7 +145,7 @@ fn object_name(connect: &str, object: Object) -> String {
     match object {
         Object::Secret(index) | Object::Worker(index) => names::worker(connect, index),
         Object::ConfigMap => names::connect_config(connect),
-        Object::Service | Object::ServiceMonitor => names::connect(connect),
+        Object::Certificate | Object::Service | Object::ServiceMonitor => names::connect(connect),
     }
 }
 

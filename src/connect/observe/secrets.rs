@@ -82,7 +82,8 @@ pub(super) async fn tls_secret_keys(
 ) -> Result<Option<BTreeSet<String>>, ObserveError> {
     let tls = &connect.spec.tls;
     let Some(name) = tls.cert_secret_name.as_ref().filter(|_| tls.enabled) else {
-        return Ok(None);
+        let issued = || ["ca.crt", "tls.crt", "tls.key"].map(str::to_owned).into();
+        return Ok(tls.enabled.then(issued));
     };
     let secret = secret_data(reader, limits, ObjectKey::of(connect).namespace, name).await?;
     prerequisites.push(Prerequisite {
@@ -140,7 +141,7 @@ pub(super) async fn connector_secrets(
 }
 
 /// Returns the content of a Secret. The cache entry expires, so that changes are observed.
-async fn secret_data(
+pub(super) async fn secret_data(
     reader: &Reader,
     limits: &Limits,
     namespace: &str,

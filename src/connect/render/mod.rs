@@ -150,6 +150,7 @@ pub(crate) fn with_shared_objects(
     if !ports.is_empty() {
         all.insert(Object::Service, service(input, &ports));
     }
+    all.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
     if input.monitors {
         all.insert(Object::ServiceMonitor, service_monitor(input));
     }
@@ -174,7 +175,7 @@ fn unwatched(object: Object) -> Option<String> {
     match object {
         Object::Secret(index) => Some(index.to_string()),
         Object::ServiceMonitor => Some(object.kind().to_owned()),
-        Object::ConfigMap | Object::Service | Object::Worker(_) => None,
+        Object::Certificate | Object::ConfigMap | Object::Service | Object::Worker(_) => None,
     }
 }
 
@@ -308,4 +309,23 @@ fn deployment(input: &Input<'_>, index: u32, file: &File) -> Value {
             "template": pod::template(input, index, file),
         },
     })
+}
+
+/// Renders the cert-manager Certificate that all workers present, if the spec names an issuer.
+fn certificate(input: &Input<'_>) -> Option<Value> {
+    let (tls, name) = (&input.spec.tls, names::connect(input.name));
+    let issuer = tls.issuer_ref.as_ref().filter(|_| tls.enabled)?;
+    Some(json!({
+        "apiVersion": "cert-manager.io/v1",
+        "kind": "Certificate",
+        "metadata": metadata(input, &name),
+        "spec": {
+            "secretName": names::connect_certificate_secret(input.name),
+            "issuerRef": issuer,
+            "commonName": name,
+            "dnsNames": [format!("{name}.{}.svc", input.namespace)],
+            "usages": ["digital signature", "key encipherment", "client auth"],
+            "privateKey": { "rotationPolicy": "Always" },
+        },
+    }))
 }

@@ -51,6 +51,12 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
         .filter(|_| spec.tls.enabled)
     {
         volumes.push(json!({ "name": "tls", "secret": { "secretName": secret } }));
+    } else if spec.tls.enabled {
+        let secret = names::connect_certificate_secret(input.name);
+        volumes.push(pod_spec::client_tls_volume(
+            &names::connect_config(input.name),
+            Some(&secret),
+        ));
     }
     let mut pod = json!({
         "automountServiceAccountToken": false,
@@ -87,7 +93,7 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
 fn container(input: &Input<'_>, index: u32, file: &File) -> Value {
     let spec = input.spec;
     let mut mounts = vec![json!({ "name": "config", "mountPath": CONFIG_DIR, "readOnly": true })];
-    if spec.tls.enabled && spec.tls.cert_secret_name.is_some() {
+    if spec.tls.enabled {
         mounts.push(json!({ "name": "tls", "mountPath": TLS_DIR, "readOnly": true }));
     }
     let mut variables = vec![json!({ "name": "NO_COLOR", "value": "1" })];

@@ -33,6 +33,13 @@ pub struct Capabilities {
     pub retention: bool,
 }
 
+impl Capabilities {
+    /// Whether a proxy in the pod terminates TLS. It cannot do so for traffic between brokers.
+    pub const fn uses_tls_proxy(&self) -> bool {
+        !self.tls && !self.clustering
+    }
+}
+
 /// What a spec asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(

@@ -1,0 +1,60 @@
+//! Observes what workers need for a client certificate from `tls.issuerRef`.
+
+use rivven_fsm::cluster::{Prerequisite, Presence};
+use rivven_fsm::connect::Object;
+use serde_json::json;
+
+use super::secrets::secret_data;
+use super::view::ConnectView;
+use crate::api::RivvenConnect;
+use crate::k8s::caches::Caches;
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ObjectKey;
+use crate::names;
+use crate::observer::Observer;
+
+/// Copies the brokers' CAs to the workers' ConfigMap. The workers may be in another namespace, and
+/// their issuer may have another CA.
+pub(super) fn add_broker_ca(caches: &Caches, connect: &RivvenConnect, view: &mut ConnectView) {
+    if !view.desired.contains_key(&Object::Certificate) {
+        return;
+    }
+    let (namespace, cluster) = connect
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(connect).namespace);
+    let source = caches
+        .config_maps
+        .get(namespace, &names::config_map(cluster));
+    let ca = source
+        .as_ref()
+        .and_then(|map| map.data.as_ref()?.get(names::AUTHORITIES_KEY));
+    if let (Some(ca), Some(map)) = (ca, view.desired.get_mut(&Object::ConfigMap)) {
+        map["data"][names::AUTHORITIES_KEY] = json!(ca);
+    }
+    view.observation.prerequisites.push(Prerequisite {
+        what: format!("the certificate of RivvenCluster {cluster} (its tls.enabled)"),
+        present: Some(ca.is_some()),
+    });
+}
+
+/// Requires the issued Secret once the Certificate is up to date. Before that, a missing prerequisite
+/// would keep the Certificate from being written.
+pub(super) async fn require_secret(
+    observer: &Observer,
+    connect: ObjectKey<'_>,
+    view: &mut ConnectView,
+) -> Result<(), ObserveError> {
+    if view.observation.presence(Object::Certificate) == Some(&Presence::Current) {
+        let name = names::connect_certificate_secret(connect.name);
+        let secret =
+            secret_data(&observer.reader, &observer.limits, connect.namespace, &name).await?;
+        view.observation.prerequisites.push(Prerequisite {
+            what: format!(
+                "Secret {name}, which cert-manager issues (see kubectl describe certificate),"
+            ),
+            present: Some(secret.is_some()),
+        });
+    }
+    Ok(())
+}

@@ -55,6 +55,8 @@ pub(crate) struct State {
     pub rejected_size: Option<Box<(u64, Rejection)>>,
     /// The time since which evictions of this pod are refused, and the last refusal.
     pub blocked_eviction: Option<Box<(Instant, Rejection)>>,
+    /// The CPU and memory that the API server refused for this running pod.
+    pub rejected_resize: Option<Box<Value>>,
     pub waiting: Option<Box<Waiting>>,
 }
 

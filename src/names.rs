@@ -34,6 +34,8 @@ pub(crate) const CANARY: &str = "rivven.io/canary";
 /// Annotation of the StatefulSet: the version before an upgrade, until a container of the new one
 /// has started, as JSON.
 pub(crate) const UPGRADE_FROM: &str = "rivven.io/upgrade-from";
+/// Annotation of the StatefulSet: the revisions whose pods can be resized to its template, as JSON.
+pub(crate) const RESIZABLE: &str = "rivven.io/resizable";
 /// Annotation of a claim: the size in bytes that the operator last requested.
 pub const ASKED: &str = "rivven.io/asked-bytes";
 /// Annotation of a claim: the time of that request.

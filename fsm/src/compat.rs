@@ -13,7 +13,23 @@ pub mod cluster_partitions {
     pub use crate::cluster::Leadership;
 }
 
-pub mod cluster_storage {
+pub mod cluster_rollout {
+    /// The part of `Decision::plan` that belongs to this planner.
+    pub fn ahead(observed: &crate::cluster::Observation) -> Vec<crate::decision::Planned> {
+        let mut plan = crate::cluster::decide(observed, observed.seen_at).plan;
+        plan.retain(|planned| planned.step == "RestartPod");
+        plan
+    }
+}
+
+pub(crate) mod cluster_storage {
+    /// The part of `Decision::plan` that belongs to this planner.
+    pub fn ahead(observed: &crate::cluster::Observation) -> Vec<crate::decision::Planned> {
+        let mut plan = crate::cluster::decide(observed, observed.seen_at).plan;
+        plan.retain(|planned| planned.step != "RestartPod");
+        plan
+    }
+
     pub use crate::cluster::storage::desired_request as wanted;
 }
 

@@ -64,6 +64,8 @@ condition_types! {
     SinksReliable,
     /// No source has just left its PostgreSQL replication slot behind. Absent if none has.
     SlotsInUse,
+    /// No client address can have reached its connection limit. Absent if none can.
+    ConnectionsAvailable,
 }
 
 impl ConditionType {
@@ -81,6 +83,7 @@ impl ConditionType {
             | Self::ClientsRestricted
             | Self::ConnectorsAccepted
             | Self::Monitored
+            | Self::ConnectionsAvailable
             | Self::SinksReliable
             | Self::SlotsInUse
             | Self::SpecAllowed
@@ -347,7 +350,9 @@ impl<Step> Decision<Step> {
                     reason.remedy()
                 ),
             ),
-            _ if !is_ready => (ConditionType::Reconciling, reason, self.message.clone()),
+            _ if !is_ready || reason == Reason::Applying => {
+                (ConditionType::Reconciling, reason, self.message.clone())
+            }
             Some(refused) => (
                 ConditionType::Reconciling,
                 refused.reason,

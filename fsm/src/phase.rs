@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Where an object is in its life. The conditions are the contract; the phase is their summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// Serves nothing yet and waits for something the reason names.
+    /// Serves nothing yet, or is stopped, and waits for something the reason names.
     Pending,
     /// Its objects are applied and it is coming up for the first time.
     Provisioning,
@@ -254,6 +254,8 @@ pub const BACKUP: TransitionTable = TransitionTable {
             "a backup failed, is overdue or lacks records, or a prerequisite is gone",
         ),
         edge(Degraded, Ready, "a backup succeeded"),
+        edge(Ready, Pending, "the cluster is stopped"),
+        edge(Degraded, Pending, "the cluster is stopped"),
     ],
 };
 
@@ -299,6 +301,10 @@ pub const CLUSTER: TransitionTable = TransitionTable {
             Provisioning,
             "no broker is left and all start anew",
         ),
+        edge(Ready, Pending, "spec.stopped is set"),
+        edge(Scaling, Pending, "spec.stopped is set"),
+        edge(Upgrading, Pending, "spec.stopped is set"),
+        edge(Degraded, Pending, "spec.stopped is set"),
     ],
 };
 
@@ -335,6 +341,10 @@ pub const CONNECT: TransitionTable = TransitionTable {
         edge(Degraded, Ready, "healed"),
         edge(Degraded, Scaling, "workers change, or healed"),
         edge(Degraded, Upgrading, "workers move to a new revision"),
+        edge(Ready, Pending, "the cluster is stopped"),
+        edge(Scaling, Pending, "the cluster is stopped"),
+        edge(Upgrading, Pending, "the cluster is stopped"),
+        edge(Degraded, Pending, "the cluster is stopped"),
     ],
 };
 
@@ -410,5 +420,9 @@ pub const TOPIC: TransitionTable = TransitionTable {
             Provisioning,
             "the topic is missing and is made again",
         ),
+        edge(Ready, Pending, "the cluster is stopped"),
+        edge(Scaling, Pending, "the cluster is stopped"),
+        edge(Upgrading, Pending, "the cluster is stopped"),
+        edge(Degraded, Pending, "the cluster is stopped"),
     ],
 };

@@ -182,13 +182,13 @@ reasons! {
     /// The pod's volume claim is not bound.
     VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`.",
     /// The image cannot be pulled.
-    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven's own releases are published as `ghcr.io/hupe1980/rivvend`.",
+    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
     ContainerConfigError needs person => "Correct what the kubelet names in the message: mostly a Secret, a ConfigMap or the user of `securityContext`.",
     /// The broker ended, and the kubelet starts it again.
     BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
-    /// The broker starts and ends again and again.
-    CrashLoop needs person => "Read its log with the command in the message, and correct what it names. Released brokers (up to 0.0.22) end like this when `replicas` is more than 1.",
+    /// The container exits again and again.
+    CrashLoop needs person => "Read its log with the command in the message, and correct what it names.",
     /// The broker was killed because it used more memory than its limit.
     OutOfMemory needs person => "Raise `resources.limits.memory`.",
     /// The kubelet gave the pod up, and it is being replaced.
@@ -343,6 +343,16 @@ reasons! {
     SinkLosesRecords => "Keep the records in their topics, and see \"Sinks that lose records\" in docs/compatibility.md.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
     ReplicationSlotKept => "The slot holds back WAL until the source returns. Otherwise drop it with `SELECT pg_drop_replication_slot('NAME')`, or the database's disk fills.",
+    /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
+    Stopped => "Set `spec.stopped` to false to start them.",
+    /// The cluster that is referred to is stopped.
+    ClusterStopped => "Wait; this object continues when `spec.stopped` of its RivvenCluster is false.",
+    /// The CPU or memory of a running broker is being changed, without a restart.
+    ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
+    /// The node has no room yet for the new CPU or memory of a running broker.
+    ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
+    /// The broker has as many connections as one client address may have.
+    ConnectionLimitReached => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh or NAT.",
 }
 
 impl fmt::Display for Reason {

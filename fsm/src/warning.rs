@@ -34,8 +34,13 @@ impl Warning {
         condition: ConditionType::SlotsInUse,
         reason: Reason::ReplicationSlotKept,
     };
+    pub const CONNECTION_LIMIT: Self = Self {
+        condition: ConditionType::ConnectionsAvailable,
+        reason: Reason::ConnectionLimitReached,
+    };
     pub const ALL: &[Self] = &[
         Self::SLOT_KEPT,
+        Self::CONNECTION_LIMIT,
         Self::SINK_LOSES_RECORDS,
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,

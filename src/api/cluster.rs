@@ -164,6 +164,9 @@ pub struct RivvenClusterSpec {
     /// Stop reconciling; only the status is updated.
     #[serde(default, skip_serializing_if = "is_false")]
     pub paused: bool,
+    /// Stop all brokers now, and keep their volumes. Topics, connectors and backups wait until it is false again.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub stopped: bool,
     /// Seconds that a restarted broker must have been ready before the next one is restarted.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(range(min = 0, max = 3600))]

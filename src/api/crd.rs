@@ -29,7 +29,8 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
             .as_mut()
             .and_then(|schema| schema.open_api_v3_schema.as_mut())
         {
-            add_bounds(schema);
+            visit(schema, add_bounds);
+            visit(schema, join_lines);
             default_status(schema);
         }
     }
@@ -65,16 +66,31 @@ fn add_bounds(schema: &mut JSONSchemaProps) {
         schema.minimum.get_or_insert(minimum);
         schema.maximum.get_or_insert(maximum);
     }
+}
+
+/// Removes the line breaks of doc comments, because `kubectl explain` wraps lines itself.
+fn join_lines(schema: &mut JSONSchemaProps) {
+    if let Some(text) = &mut schema.description {
+        let paragraphs: Vec<_> = text
+            .split("\n\n")
+            .map(|lines| lines.replace('\n', " "))
+            .collect();
+        *text = paragraphs.join("\n\n");
+    }
+}
+
+fn visit(schema: &mut JSONSchemaProps, change: fn(&mut JSONSchemaProps)) {
+    change(schema);
     schema
         .properties
         .iter_mut()
         .flat_map(BTreeMap::values_mut)
-        .for_each(add_bounds);
+        .for_each(|field| visit(field, change));
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut schema.items {
-        add_bounds(items);
+        visit(items, change);
     }
     if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut schema.additional_properties {
-        add_bounds(values);
+        visit(values, change);
     }
 }
 

@@ -123,6 +123,8 @@ pub(super) struct Dashboard {
     pub(super) topics: Vec<TopicEntry>,
     #[serde(default)]
     pub(super) consumer_groups: Vec<GroupEntry>,
+    #[serde(default)]
+    pub(super) active_connections: Option<u64>,
     /// The broker's current time.
     #[serde(default)]
     pub(super) timestamp: Option<Millis>,

@@ -44,6 +44,7 @@ pub(super) struct BrokerState {
     pub(super) partitions: tokio::sync::Mutex<Option<Cached<Partitions>>>,
     pub(super) topics: tokio::sync::Mutex<Option<Cached<Listed>>>,
     pub(super) groups: Groups,
+    pub(super) connections: tokio::sync::Mutex<Option<Cached<Option<u64>>>>,
     pub(super) canary: tokio::sync::Mutex<Answers>,
     /// A container id, and the topics in which that container had no leftover records.
     clean: Mutex<(String, BTreeSet<String>)>,

@@ -4,10 +4,13 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::access::BrokerAddress;
+use super::admin;
 use super::brokers::Brokers;
 use super::error::Error;
 use super::http::Call;
+use super::remembered::{Cached, of};
 use super::text::one_line;
+use super::token::Token;
 
 /// The response of `rivven-proxy`.
 #[derive(Clone, Deserialize)]
@@ -28,6 +31,37 @@ pub(crate) async fn proxy_status(
         files: one_line(&files),
         error: error.as_deref().map(one_line),
     })
+}
+
+/// Returns the number of a standalone broker's client connections, at most once per resync.
+pub(crate) async fn connections(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+    container_id: &str,
+    token: &Token,
+) -> Option<u64> {
+    let (known, shared) = (brokers.known(address), &brokers.shared);
+    let mut slot = known.connections.lock().await;
+    let count = match of(slot.as_ref(), container_id) {
+        Some(cached) if cached.is_valid() => return cached.answer,
+        Some(_) => {
+            let dashboard = shared
+                .caller
+                .timed(
+                    "dashboard",
+                    admin::dashboard(&shared.caller, address, token),
+                )
+                .await;
+            dashboard
+                .ok()
+                .flatten()
+                .and_then(|dashboard| dashboard.active_connections)
+        }
+        // A broker that has just started has no clients yet.
+        None => None,
+    };
+    slot.insert(Cached::answer(container_id, count, shared.listing_ttl))
+        .answer
 }
 
 async fn get<T: DeserializeOwned>(

@@ -13,10 +13,10 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Step, decide_with_canary};
+use rivven_fsm::cluster::{Step, decide_with_operations};
 use rivven_fsm::retention::Enforcement;
 use rivven_fsm::warning::Warning;
-use rivven_fsm::{Decision, Kind};
+use rivven_fsm::{Decision, Kind, Reason};
 
 use self::execute::canary::record_canary;
 use self::execute::cluster_step;
@@ -32,6 +32,7 @@ use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::auth_secret::forget_secrets;
+use crate::shared::canary::has_reason;
 
 pub(crate) struct Observed {
     view: ClusterView,
@@ -40,6 +41,7 @@ pub(crate) struct Observed {
     poll_interval: Option<Duration>,
     /// The settings of the accepted spec that this installation does not allow.
     not_allowed: Vec<String>,
+    connection_limit: Option<String>,
 }
 
 impl Reconciler for RivvenCluster {
@@ -55,6 +57,16 @@ impl Reconciler for RivvenCluster {
         Ok(Observed {
             canary: observe::canary::observe(observer, self, seen).await,
             retention: retention_status(&observer.caches, &observer.memory, self, seen),
+            connection_limit: observe::conditions::connection_limit(
+                observer,
+                self,
+                seen,
+                view.members
+                    .first()
+                    .map(|(_, broker)| broker)
+                    .zip(view.token.as_ref()),
+            )
+            .await,
             poll_interval: poll_interval(observer, seen),
             not_allowed: match seen.admission.refusals() {
                 [] => Vec::new(),
@@ -66,13 +78,20 @@ impl Reconciler for RivvenCluster {
 
     fn decide(&self, observed: &Observed, _: DateTime<Utc>) -> Decision<Step> {
         let seen = &observed.view.observation;
-        let mut decision = decide_with_canary(seen, &observed.canary, seen.seen_at);
+        let mut decision = decide_with_operations(
+            seen,
+            &observed.view.operations,
+            &observed.canary,
+            seen.seen_at,
+        );
         if let Some(retention) = &observed.retention {
             decision = retention.tell(decision);
         }
         if let Some(interval) = observed.poll_interval {
             decision = decision.look_again_in(interval);
         }
+        let decision =
+            Warning::CONNECTION_LIMIT.report(decision, observed.connection_limit.as_slice());
         Warning::NOT_ALLOWED.report(decision, &observed.not_allowed)
     }
 
@@ -90,7 +109,11 @@ impl Reconciler for RivvenCluster {
         // Only a standalone broker reports consumer groups.
         let first = view.members.first();
         let lags = first.map(|(_, broker)| ctx.observer.brokers.cached_lags(broker));
-        let facts = ClusterFacts::of(&view.observation, &status.brokers, lags.unwrap_or_default());
+        let facts = if has_reason(self, &[Reason::Stopped]) {
+            ClusterFacts::default()
+        } else {
+            ClusterFacts::of(&view.observation, &status.brokers, lags.unwrap_or_default())
+        };
         let [namespace, name, _] = identity(&self.metadata);
         ctx.metrics.cluster(namespace, name, facts);
     }

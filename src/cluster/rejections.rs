@@ -1,8 +1,9 @@
-//! Remembers the volume expansions and evictions that the API server refused. No object shows them.
+//! Remembers the expansions, evictions and resizes that the API server refused. No object shows them.
 
 use std::time::Duration;
 
 use rivven_fsm::cluster::RejectedRequest;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::memory::{Memory, Rejection};
@@ -42,4 +43,16 @@ pub(super) fn eviction(memory: &Memory, pod: &str) -> Option<String> {
 pub(crate) fn clear(memory: &Memory, uid: &str) {
     memory.get(uid, |state| state.rejected_size.take());
     memory.get(uid, |state| state.blocked_eviction.take());
+}
+
+pub(super) fn record_resize(memory: &Memory, pod: &str, sizes: Value) {
+    memory.update(pod, |state| state.rejected_resize = Some(Box::new(sizes)));
+}
+
+pub(super) fn is_resize_rejected(memory: &Memory, pod: &str, sizes: &Value) -> bool {
+    memory
+        .get(pod, |state| {
+            Some(state.rejected_resize.as_deref()? == sizes)
+        })
+        .unwrap_or(false)
 }

@@ -51,6 +51,7 @@ impl Triggers {
             (&meta.uid, &meta.deletion_timestamp),
             status.map(|status| (status.phase, serves(status))),
             canary::are_records_gone(cluster),
+            canary::has_reason(cluster, &[Reason::Stopped]),
             canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
             &cluster.spec.allowed_namespaces,
             cluster.annotations().get(names::ADOPTABLE_TOPICS),

@@ -209,6 +209,16 @@ fn template(ours: &Value, live: &Value, before: &Value) -> Value {
     template
 }
 
+/// Returns whether writing the desired workload keeps its pod template. The first release recorded
+/// no hash of the template, so there a removed field is noticed only after the write.
+pub(crate) fn has_template(desired: &Value, live: &Value) -> bool {
+    let (ours, recorded) = (
+        &desired["spec"]["template"],
+        &live["metadata"]["annotations"][names::TEMPLATE],
+    );
+    (recorded.is_null() || *recorded == hash(ours)) && contains(ours, &live["spec"]["template"])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,7 +91,8 @@ impl<'a, K: Reconciler> Run<'a, K> {
     async fn pass(&mut self, began: Instant) -> Result<Option<Action>, ReconcileError> {
         let (ctx, uid) = (self.ctx, self.object.uid().unwrap_or_default());
         let observed = self.object.observe(ctx, self.pass).await?;
-        let decision = self.object.decide(&observed, ctx.now());
+        let mut decision = self.object.decide(&observed, ctx.now());
+        report::name_missing_cluster(ctx, &self.object, &mut decision);
         let retry = retry::pending(&ctx.observer.memory, &uid, &decision);
 
         let backs_off = retry.as_ref().is_some_and(|retry| !retry.wait.is_zero());

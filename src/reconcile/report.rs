@@ -1,8 +1,10 @@
 //! Reports decisions and steps in the status, in Events, in metrics and in the log.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource;
 use rivven_fsm::warning::Warning;
 use rivven_fsm::{
     Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason, StepRules,
@@ -57,11 +59,17 @@ pub(super) async fn decision<K: Reconciler>(
     }
     let name = log_name(K::KIND, object.meta());
     if count_transition(&ctx.metrics, K::KIND, from, decision) {
-        info!(
-            object = %name,
-            outcome = %format_args!("{} -> {}: {}", from.map_or("new", Phase::as_str), decision.phase, decision.message),
-            reason = %decision.reason,
+        let outcome = format!(
+            "{} -> {}: {}",
+            from.map_or("new", Phase::as_str),
+            decision.phase,
+            decision.message
         );
+        if decision.phase == Phase::Degraded {
+            warn!(object = %name, %outcome, reason = %decision.reason);
+        } else {
+            info!(object = %name, %outcome, reason = %decision.reason);
+        }
         executor
             .transition_event(object, K::event_group(observed), from, decision)
             .await;
@@ -180,4 +188,45 @@ pub(super) async fn untyped<K: Reconciler>(
 pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
     let [namespace, name, _] = identity(meta);
     format!("{kind} {namespace}/{name}")
+}
+
+/// Adds the name of a missing cluster, and those that exist. Clusters of other namespaces are not
+/// listed, because the object's readers may not see them.
+pub(super) fn name_missing_cluster<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    decision: &mut Decision<K::Step>,
+) {
+    let Some((namespace, name)) = object
+        .cluster()
+        .filter(|_| decision.reason == Reason::ClusterNotFound)
+    else {
+        return;
+    };
+    let [own, ..] = identity(object.meta());
+    let clusters = ctx.observer.caches.clusters.select(own, |_| true);
+    let names: BTreeSet<_> = clusters
+        .iter()
+        .map(|cluster| identity(cluster.meta())[1])
+        .collect();
+    let names = if names.is_empty() {
+        "none".to_owned()
+    } else {
+        names.into_iter().take(10).collect::<Vec<_>>().join(", ")
+    };
+    let message =
+        format!("RivvenCluster {namespace}/{name} does not exist; clusters in {own}: {names}");
+    let before = std::mem::replace(&mut decision.message, message);
+    let conditions = decision
+        .conditions
+        .iter_mut()
+        .map(|condition| &mut condition.message);
+    for message in conditions.chain(
+        decision
+            .blocked_by
+            .iter_mut()
+            .map(|blocked| &mut blocked.message),
+    ) {
+        *message = message.replace(&before, &decision.message);
+    }
 }

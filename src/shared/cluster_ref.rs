@@ -40,6 +40,11 @@ pub(crate) fn resolve_cluster(
         return fsm::Cluster::Terminating;
     }
     match &cluster.status {
+        Some(status) if status.reason.as_deref() == Some(Reason::Stopped.as_str()) => {
+            fsm::Cluster::Stopped {
+                uid: cluster.uid().unwrap_or_default(),
+            }
+        }
         Some(status) if serves(status) => {
             // Use the reported versions, not the desired one. A waiting rollout may have two.
             let versions = status.version.as_deref().unwrap_or_default().split(',');
@@ -81,7 +86,7 @@ pub(crate) fn may_refer(caches: &Caches, cluster_ns: &str, cluster: &str, namesp
 }
 
 /// Returns whether a cluster serves its topics and connects: it is Ready, or all brokers are ready
-/// and it only waits for permission to restart one or for a volume that cannot expand. That can
+/// and it only waits for permission to restart one, for a resize, or for a volume that cannot expand. That can
 /// take days and must not block them, least of all retention while a disk fills.
 pub fn serves(status: &RivvenClusterStatus) -> bool {
     let waits_for = |reasons: &[Reason]| {
@@ -93,9 +98,14 @@ pub fn serves(status: &RivvenClusterStatus) -> bool {
     };
     match status.phase {
         Some(Phase::Ready) => true,
-        Some(Phase::Upgrading) => {
-            waits_for(&[Reason::OutsideMaintenanceWindow, Reason::EvictionHeld])
-        }
+        Some(Phase::Upgrading) => waits_for(&[
+            Reason::OutsideMaintenanceWindow,
+            Reason::EvictionHeld,
+            Reason::Applying,
+            Reason::RevisionUnknown,
+            Reason::ResizingPod,
+            Reason::ResizeDeferred,
+        ]),
         Some(Phase::Scaling) => waits_for(&[Reason::OutsideMaintenanceWindow]),
         Some(Phase::Degraded) => waits_for(&[Reason::VolumeCannotExpand, Reason::QuotaExceeded]),
         _ => false,

@@ -24,6 +24,14 @@ impl Reconciler for RivvenTopic {
     type Observed = TopicView;
     type Step = Step;
 
+    fn cluster(&self) -> Option<(&str, &str)> {
+        Some(
+            self.spec
+                .cluster_ref
+                .target(self.metadata.namespace.as_deref()?),
+        )
+    }
+
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<TopicView, ObserveError> {
         Ok(observe_topic(&ctx.observer, self, pass.phase).await)
     }

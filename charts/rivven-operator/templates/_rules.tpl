@@ -61,7 +61,10 @@ What has a controller owner is deleted by the garbage collector, so most kinds n
 # of a cluster that is deleted while its StatefulSet is being replaced.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list, watch, delete]
+  verbs: [get, list, watch, delete]
+- apiGroups: [""]
+  resources: [pods/resize]
+  verbs: [patch]
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]

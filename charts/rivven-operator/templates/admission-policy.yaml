@@ -43,7 +43,7 @@ spec:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
-        resources: [persistentvolumeclaims, pods, pods/eviction]
+        resources: [persistentvolumeclaims, pods, pods/eviction, pods/resize]
       - apiGroups: [events.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]

@@ -66,6 +66,20 @@ fn by_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         Cluster::Ready { .. } => {}
         // What was made goes on by itself.
         Cluster::NotReady { .. } if steps.is_empty() => {}
+        // The steps suspend the schedule, so that no run fails or counts as overdue.
+        cluster @ Cluster::Stopped { .. } => {
+            return Decision::waiting(
+                Kind::Backup,
+                observed.recorded,
+                Phase::Pending,
+                cluster.standing("backups"),
+            )
+            .with_steps(
+                steps
+                    .into_iter()
+                    .filter(|step| *step != Step::Apply(Object::Job)),
+            );
+        }
         cluster => return waiting(observed, cluster.standing("backups")),
     }
     let obstacle = observed
@@ -150,9 +164,11 @@ fn first(observed: &Observation) -> Decision<Step> {
 }
 
 fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
+    let is_starting =
+        observed.recorded == Some(Phase::Pending) && cause.reason == Reason::ClusterNotReady;
     let phase = match Phase::waiting(observed.recorded) {
         // One that has saved records serves, although the status may not say so.
-        Phase::Pending if observed.last().is_some() => Phase::Degraded,
+        Phase::Pending if observed.last().is_some() && !is_starting => Phase::Degraded,
         phase => phase,
     };
     Decision::waiting(Kind::Backup, observed.recorded, phase, cause)

@@ -5,6 +5,7 @@
 pub mod admission;
 pub mod decide;
 mod deleted_claims;
+pub mod effects;
 pub mod facts;
 pub mod image_check;
 pub mod plan;
@@ -12,7 +13,10 @@ pub(crate) mod retry;
 pub mod step;
 
 pub use admission::{Candidate, admit};
-pub use decide::{decide, decide_with_canary, retry_after, step_failed};
+pub use decide::{
+    decide, decide_next, decide_with_canary, decide_with_operations, forecast, retry_after,
+    step_failed,
+};
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;
 pub use plan::{Plan, formation, storage};

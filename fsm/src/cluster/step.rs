@@ -151,6 +151,11 @@ pub enum Step {
     },
     /// Records on the cluster what the canary shows.
     RecordCanary(canary::State),
+    /// Sets the CPU and memory of a running pod to those of the template.
+    ResizePod {
+        ordinal: u32,
+        uid: String,
+    },
 }
 
 impl Step {
@@ -191,6 +196,7 @@ impl Step {
             Self::RemoveFinalizer => "RemoveFinalizer",
             Self::CreateCanary { .. } => "CreateCanary",
             Self::RecordCanary(_) => "RecordCanary",
+            Self::ResizePod { .. } => "ResizePod",
         }
     }
 
@@ -232,6 +238,7 @@ impl Step {
             | Self::MarkFormed
             | Self::CreateCanary { .. }
             | Self::RecordCanary(_)
+            | Self::ResizePod { .. }
             | Self::ElectLeaders { .. }
             | Self::HaltRollout { .. }
             | Self::ExpandVolume { .. }

@@ -12,7 +12,7 @@ use super::placement::is_job;
 use super::state::{ConnectorState, State, states};
 use super::workers::{blocked_by, fault};
 use crate::decision::{Blocked, ConditionStatus, ConditionType, Decision};
-use crate::guard::{Guard, joined, refusals};
+use crate::guard::{self, Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::topic::Cluster;
@@ -120,7 +120,12 @@ fn by_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         Cluster::Ready { .. } => with_refused_topics(on_cluster(observed, now), observed),
         cluster => {
             let Cause { reason, message } = cluster.standing("connects");
-            waiting(observed, Phase::waiting(observed.recorded), reason, message)
+            waiting(
+                observed,
+                observed.cluster.waiting_phase(observed.recorded),
+                reason,
+                message,
+            )
         }
     }
 }
@@ -398,7 +403,11 @@ fn summary(observed: &Observation, states: &[ConnectorState]) -> String {
     } else {
         String::new()
     };
-    format!("{running} connectors run on {workers} workers{ended}")
+    format!(
+        "{} running on {}{ended}",
+        guard::count(running, "connector"),
+        guard::count(workers, "worker")
+    )
 }
 
 /// The connectors that do not run, each with its name and why.

@@ -10,7 +10,7 @@ use super::guards::OF_A_CHANGE;
 use super::observation::{Acls, Cluster, Observation, Reported};
 use super::placement;
 use crate::decision::{ConditionStatus, ConditionType, Decision};
-use crate::guard::{Guard, joined, refusals};
+use crate::guard::{Guard, count, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 
@@ -90,7 +90,12 @@ fn by_cluster(observed: &Observation) -> Decision<Step> {
         return on_cluster(observed, uid);
     }
     let Cause { reason, message } = observed.cluster.standing("topics");
-    waiting(observed, Phase::waiting(observed.recorded), reason, message)
+    waiting(
+        observed,
+        observed.cluster.waiting_phase(observed.recorded),
+        reason,
+        message,
+    )
 }
 
 fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
@@ -227,8 +232,10 @@ fn on_topic(
         );
     }
     let topic = &observed.requested.topic;
-    let message =
-        format!("topic {topic} was read back: {partitions} partitions, configuration as wanted");
+    let message = format!(
+        "topic {topic} was read back: {}, configuration as wanted",
+        count(partitions, "partition")
+    );
     toward(observed, Phase::Ready, Reason::AsWanted, message)
 }
 

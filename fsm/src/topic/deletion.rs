@@ -69,11 +69,16 @@ fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String>
             "the cluster is gone or going, and its topics with it"
         }
         Cluster::NotAllowed => "the cluster no longer allows topics of this namespace",
-        Cluster::Ready { .. } | Cluster::NotReady { .. } if !observed.is_marked() => {
+        Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
+            if !observed.is_marked() =>
+        {
             "the cluster was replaced since the topic was made"
         }
         // The topic may still exist on a cluster that cannot be read.
-        Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Unknown { .. } => return None,
+        Cluster::Ready { .. }
+        | Cluster::NotReady { .. }
+        | Cluster::Stopped { .. }
+        | Cluster::Unknown { .. } => return None,
     };
     Some(why.to_owned())
 }
@@ -112,6 +117,7 @@ fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Decis
 /// cluster is Ready; none reports when a broker answers.
 fn obstacle(observed: &Observation) -> (Cause, Option<Duration>) {
     match &observed.cluster {
+        Cluster::Stopped { .. } => (observed.cluster.standing("topics"), None),
         Cluster::NotReady { phase, .. } => (
             Cause::new(Reason::ClusterNotReady, format!("the cluster is {phase}")),
             None,

@@ -45,9 +45,21 @@ pub enum Cluster {
         replicates: bool,
         brokers: u32,
     },
+    /// Its `spec.stopped` is set.
+    Stopped {
+        uid: String,
+    },
 }
 
 impl Cluster {
+    /// The phase of an object that waits for this cluster. A stop is no fault.
+    pub(crate) const fn waiting_phase(&self, recorded: Option<Phase>) -> Phase {
+        match self {
+            Self::Stopped { .. } => Phase::Pending,
+            _ => Phase::waiting(recorded),
+        }
+    }
+
     /// How it stands for the `referring` objects: what they wait for, unless it is Ready.
     pub fn standing(&self, referring: &str) -> Cause {
         let (reason, message) = match self {
@@ -72,6 +84,7 @@ impl Cluster {
             Self::NotReady { phase, .. } => {
                 (Reason::ClusterNotReady, format!("the cluster is {phase}"))
             }
+            Self::Stopped { .. } => (Reason::ClusterStopped, "the cluster is stopped".to_owned()),
             Self::Ready { .. } => (Reason::AsWanted, "the cluster is Ready".to_owned()),
         };
         Cause::new(reason, message)
@@ -166,9 +179,9 @@ impl Observation {
     /// replaced since is another one.
     pub fn is_marked(&self) -> bool {
         match &self.cluster {
-            Cluster::Ready { uid, .. } | Cluster::NotReady { uid, .. } => {
-                self.mark.as_ref() == Some(uid)
-            }
+            Cluster::Ready { uid, .. }
+            | Cluster::NotReady { uid, .. }
+            | Cluster::Stopped { uid } => self.mark.as_ref() == Some(uid),
             Cluster::Missing
             | Cluster::Unknown { .. }
             | Cluster::NotAllowed

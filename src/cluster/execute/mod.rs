@@ -3,6 +3,7 @@
 mod admin;
 pub(crate) mod canary;
 mod races;
+mod resize;
 
 use chrono::SecondsFormat;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -249,6 +250,14 @@ async fn run_step(
                 .invalidate(view.members.iter().map(|(_, address)| address))
                 .await;
             outcome
+        }
+        Step::ResizePod { ordinal, uid } => {
+            resize::resize_pod(
+                executor,
+                view,
+                [&namespace, &names::pod(&name, *ordinal), uid],
+            )
+            .await
         }
         Step::RestartPod { ordinal, uid } => {
             let pod = names::pod(&name, *ordinal);

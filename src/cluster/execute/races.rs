@@ -81,7 +81,7 @@ pub(super) async fn ensure_proxy_can_start(
     let (Some(secret), Some((_, broker))) = (&tls.cert_secret_name, view.members.first()) else {
         return Ok(());
     };
-    if !step.is_disruptive() || !view.observation.is_available(0) {
+    if !step.is_disruptive() || view.operations.stopped || !view.observation.is_available(0) {
         return Ok(());
     }
     let reader = Reader {

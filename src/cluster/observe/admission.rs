@@ -76,9 +76,15 @@ pub(super) fn choose(
         &history.accepted
     };
     let admission = fsm::admit(&fsm::Candidate {
-        accepted: accepted
-            .as_ref()
-            .map(|revision| revision.spec.requested(input.name)),
+        accepted: accepted.as_ref().map(|revision| {
+            let mut accepted = revision.spec.requested(input.name);
+            if stored.keeps_storage_class {
+                accepted
+                    .storage_class
+                    .clone_from(&spec.storage.storage_class_name);
+            }
+            accepted
+        }),
         not_allowed: allowed.refused_of_cluster(spec),
         prerequisites: references.prerequisites(spec, &certificate),
         certificate_problem: certificate.problem.clone(),

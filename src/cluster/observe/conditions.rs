@@ -5,12 +5,15 @@ use rivven_fsm::cluster::Observation;
 use rivven_fsm::retention::Enforcement;
 
 use crate::api::{RivvenCluster, RivvenTopic};
+use crate::broker::{BrokerAddress, Token, connections};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::pod;
 use crate::memory::Memory;
-use crate::observer::Settings;
+use crate::observer::{Observer, Settings};
 use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
+use crate::shared::brokers::broker_pod;
 use crate::shared::cluster_ref::unreadable_scopes;
 
 /// Returns the state of a cluster's retention, if the operator enforces it.
@@ -51,4 +54,29 @@ pub(crate) fn not_allowed_in_force(
     let spec = accepted_spec(caches, ObjectKey::of(cluster));
     spec.map(|spec| settings.allowed.refused_of_cluster(&spec))
         .unwrap_or_default()
+}
+
+/// Reports a standalone broker that may refuse connections. It reports only their total, and not the
+/// number for each address.
+pub(crate) async fn connection_limit(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    seen: &Observation,
+    broker: Option<(&BrokerAddress, &Token)>,
+) -> Option<String> {
+    let (address, token) =
+        broker.filter(|_| !seen.capabilities.clustering && seen.is_available(0))?;
+    let key = ObjectKey::of(cluster);
+    let pod = broker_pod(&observer.caches, key, 0)?;
+    let connections = Box::pin(connections(
+        &observer.brokers,
+        address,
+        pod::container_id(&pod)?,
+        token,
+    ))
+    .await?;
+    let limit = accepted_spec(&observer.caches, key)?
+        .config
+        .max_connections_per_ip;
+    (connections >= limit.into()).then(|| format!("the broker has {limit} or more connections, and refuses more than config.maxConnectionsPerIp ({limit}) from one address"))
 }

@@ -13,6 +13,7 @@ use super::brokers::Reported;
 use super::history::{self, Revision};
 use super::live::cached_object;
 use super::proxy;
+use super::resize::Resizable;
 use super::stored::Stored;
 use super::upgrade::UpgradeFrom;
 use crate::api::quantity::bytes;
@@ -31,6 +32,7 @@ pub(super) struct Desired {
     pub(super) objects: BTreeMap<Object, Value>,
     /// The risks of running pods of an older generation, until the brokers restart.
     pub(super) outdated: Option<fsm::Outdated>,
+    pub(super) resizable: Option<Resizable>,
 }
 
 pub(super) fn render_desired(
@@ -55,28 +57,6 @@ pub(super) fn render_desired(
 
     let mut objects = render::cluster_of(revision.generation, &input);
     objects.retain(|object, _| observer.settings.allowed.has(*object));
-    let proven = stored.history.next_proven(
-        revision,
-        &input,
-        stored.stateful_set.as_ref(),
-        &reported.brokers,
-    );
-    let versions = (stored.running().spec.release(), revision.spec.release());
-    let upgrade_from = UpgradeFrom::next(
-        stored.history.upgrade_from.as_ref(),
-        versions,
-        &reported.brokers,
-    );
-    // The history must survive a restart of the operator.
-    for object in [Object::ConfigMap, Object::StatefulSet] {
-        if let Some(object) = objects.get_mut(&object) {
-            history::annotate(object, revision, proven, chosen.halt.as_ref());
-            if let Some(from) = &upgrade_from {
-                object["metadata"]["annotations"][names::UPGRADE_FROM] =
-                    json!(json!(from).to_string());
-            }
-        }
-    }
     let carry_over = carry_over(stored, chosen.storage_bytes);
     if let Some(set) = objects.get_mut(&Object::StatefulSet) {
         adjust(set, revision, stored, reported, chosen.storage_bytes);
@@ -86,6 +66,15 @@ pub(super) fn render_desired(
             set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
         }
     }
+    let resizable = record_history(
+        observer,
+        &mut objects,
+        stored,
+        reported,
+        chosen,
+        revision,
+        &input,
+    );
     if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
         && let Some(namespace) = operator_namespace(observer, stored.key)
     {
@@ -118,8 +107,69 @@ pub(super) fn render_desired(
     let restart = restart_command(input.namespace, input.name);
     Desired {
         objects,
+        resizable,
         outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
     }
+}
+
+/// Adds the annotations of the spec history, and returns the revisions that can be resized.
+fn record_history(
+    observer: &Observer,
+    objects: &mut BTreeMap<Object, Value>,
+    stored: &Stored<'_>,
+    reported: &Reported,
+    chosen: &Chosen,
+    revision: &Revision,
+    input: &render::Input<'_>,
+) -> Option<Resizable> {
+    let resizable = Resizable::next(
+        stored.history.resizable.as_ref(),
+        stored.own_set(),
+        objects.get(&Object::StatefulSet)?,
+        &reported.brokers,
+    );
+    // A completed resize proves a spec, as a completed rollout does.
+    let resized = stored
+        .history
+        .resizable
+        .as_ref()
+        .filter(|_| resizable.is_some())
+        .zip(stored.own_set())
+        .and_then(|(recorded, live)| {
+            let (mut brokers, current) = (
+                reported.brokers.clone(),
+                live["status"]["updateRevision"].as_str()?,
+            );
+            let pending = recorded.observe(observer, stored.key, (live, current), &mut brokers);
+            pending.is_empty().then_some(brokers)
+        });
+    let proven = stored.history.next_proven(
+        revision,
+        input,
+        stored.stateful_set.as_ref(),
+        resized.as_ref().unwrap_or(&reported.brokers),
+    );
+    let versions = (stored.running().spec.release(), revision.spec.release());
+    let upgrade_from = UpgradeFrom::next(
+        stored.history.upgrade_from.as_ref(),
+        versions,
+        &reported.brokers,
+    );
+    // The history must survive a restart of the operator.
+    for object in [Object::ConfigMap, Object::StatefulSet] {
+        if let Some(object) = objects.get_mut(&object) {
+            history::annotate(object, revision, proven, chosen.halt.as_ref());
+            if let Some(resizable) = &resizable {
+                object["metadata"]["annotations"][names::RESIZABLE] =
+                    json!(json!(resizable).to_string());
+            }
+            if let Some(from) = &upgrade_from {
+                object["metadata"]["annotations"][names::UPGRADE_FROM] =
+                    json!(json!(from).to_string());
+            }
+        }
+    }
+    resizable
 }
 
 /// Returns the time of the last `kubectl rollout restart` from the pods, if they were orphaned. A

@@ -6,6 +6,7 @@ use rivven_fsm::cluster::{self as fsm, Capabilities};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::resize::{Resizable, without_sizes};
 use super::upgrade::UpgradeFrom;
 use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::capabilities::ANNOTATION;
@@ -154,6 +155,7 @@ pub(crate) struct History {
     pub(super) proven: Option<Revision>,
     halt: Option<Halt>,
     pub(super) upgrade_from: Option<UpgradeFrom>,
+    pub(super) resizable: Option<Resizable>,
     /// The annotations of the live pod template, where there is one.
     pod_annotations: Option<Value>,
     /// The StatefulSet is scaled to zero while its volumes are expanded.
@@ -175,6 +177,7 @@ impl History {
             proven: read(set, names::PROVEN_SPEC).filter(is_valid),
             halt: read(set, names::HALTED),
             upgrade_from: read(set, names::UPGRADE_FROM),
+            resizable: read(set, names::RESIZABLE),
             // The API server omits empty maps, so a template without annotations is `Some(Null)`.
             pod_annotations: set
                 .pointer("/spec/template")
@@ -188,7 +191,12 @@ impl History {
     pub(super) fn requested(&self, cluster: &RivvenCluster) -> Revision {
         let annotation = cluster.annotations().get(ANNOTATION);
         let requested = Revision {
-            spec: cluster.spec.clone(),
+            // These take effect even if the rest of the spec is refused, so they are not recorded.
+            spec: RivvenClusterSpec {
+                paused: false,
+                stopped: false,
+                ..cluster.spec.clone()
+            },
             overrides: annotation.cloned(),
             generation: Generation::NEWEST,
             proxy_image: None,
@@ -262,7 +270,7 @@ impl History {
             annotations.retain(|key, _| !render::NOTES.contains(&key.as_str()));
             annotations.extend(recorded);
         }
-        match after == before {
+        match without_sizes(&after) == without_sizes(&before) {
             // Without a live template, a newer operator's generation cannot be kept.
             true if self.pod_annotations.is_none() => {
                 kept(accepted.generation.min(Generation::NEWEST))

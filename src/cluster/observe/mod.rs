@@ -31,6 +31,7 @@ mod monitor;
 mod objects;
 mod proxy;
 mod references;
+pub(super) mod resize;
 mod restore;
 mod stored;
 mod upgrade;
@@ -60,6 +61,7 @@ use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_brokers;
+use crate::k8s::merge;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::{Observer, Settings};
@@ -69,6 +71,8 @@ use crate::shared::brokers::broker_pod;
 pub struct ClusterView {
     /// The input of the decision.
     pub observation: fsm::Observation,
+    /// The other input of the decision.
+    pub operations: fsm::Operations,
     /// The objects rendered from the spec in force.
     pub desired: BTreeMap<Object, Value>,
     /// The live objects that they were compared with, with their `resourceVersion`.
@@ -141,13 +145,14 @@ pub async fn observe_cluster(
     )
     .await;
     proxy::add_fault(&observer.caches, stored.key, &mut reported.brokers, now);
+    let operations = observe_operations(observer, &stored, &desired, &mut reported.brokers);
     Ok(build_view(
         observer,
         stored,
         reported,
         chosen,
         desired,
-        (compared, restoring),
+        (compared, restoring, operations),
         now,
     ))
 }
@@ -174,6 +179,26 @@ fn render_input<'a>(
         certificate: None,
         rules: hashes,
     }
+}
+
+fn observe_operations(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    desired: &Desired,
+    brokers: &mut [fsm::Broker],
+) -> fsm::Operations {
+    let mut operations = fsm::Operations::default();
+    operations.stopped = stored.cluster.spec.stopped;
+    if let (Some(set), Some(live)) = (desired.objects.get(&Object::StatefulSet), stored.own_set()) {
+        operations.same_template = merge::has_template(set, live);
+        if let (Some(resizable), Some(current)) = (
+            &desired.resizable,
+            live["status"]["updateRevision"].as_str(),
+        ) {
+            operations.resizes = resizable.observe(observer, stored.key, (set, current), brokers);
+        }
+    }
+    operations
 }
 
 /// Returns true if a pod awaits a restart that a user requested regardless of maintenance windows.
@@ -204,7 +229,7 @@ fn build_view(
     reported: Reported,
     chosen: Chosen,
     desired: Desired,
-    (compared, restoring): (Compared, Restoring),
+    (compared, restoring, operations): (Compared, Restoring, fsm::Operations),
     now: DateTime<Utc>,
 ) -> ClusterView {
     let (cluster, deletion, spec) = (stored.cluster, stored.deletion(), chosen.spec(&stored));
@@ -265,6 +290,7 @@ fn build_view(
             &observation.brokers,
         ),
         observation,
+        operations,
         desired: desired.objects,
         live: compared.live,
         volume: restoring.volume,

@@ -45,6 +45,8 @@ pub(super) struct Stored<'a> {
     pub(super) moves: Vec<fsm::Move>,
     /// No pod has used the volume of broker 0 before its current one.
     pub(super) is_first_pod: bool,
+    /// The requested storage class is the one that the volumes have.
+    pub(super) keeps_storage_class: bool,
 }
 
 pub(super) async fn read_stored<'a>(
@@ -93,6 +95,7 @@ pub(super) async fn read_stored<'a>(
         key,
         stateful_set,
         requested,
+        keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod: history.proven.is_none()
             && is_first_pod(&observer.caches, cluster).unwrap_or(false),
         unsupported,
@@ -104,6 +107,29 @@ pub(super) async fn read_stored<'a>(
         moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
+}
+
+/// The default class can be written out, and taken out again.
+fn keeps_storage_class(caches: &Caches, cluster: &RivvenCluster, set: Option<&Value>) -> bool {
+    let (key, requested) = (
+        ObjectKey::of(cluster),
+        &cluster.spec.storage.storage_class_name,
+    );
+    if requested.is_empty() {
+        return set.is_some_and(|set| {
+            set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].is_null()
+        });
+    }
+    let claims = caches.claims.select(key.namespace, |claim| {
+        claim
+            .labels()
+            .get(names::CLUSTER_UID)
+            .is_some_and(|uid| uid == key.uid)
+    });
+    let mut classes = claims
+        .iter()
+        .map(|claim| claim.spec.as_ref()?.storage_class_name.as_ref());
+    !claims.is_empty() && classes.all(|class| class == Some(requested))
 }
 
 /// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound

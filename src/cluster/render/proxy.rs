@@ -71,6 +71,9 @@ fn container(input: &Input<'_>) -> Value {
             "failureThreshold": failures,
         })
     };
+    // The proxy waits for the broker to exit, which it does not if only the proxy is restarted.
+    let mut liveness = probe("/proxy/live", 10, 3);
+    liveness["terminationGracePeriodSeconds"] = json!(1);
     let mut limits = json!({ "memory": "256Mi" });
     // A quota that demands a CPU limit of the broker demands one of every container.
     if !json!(spec.resources)["limits"]["cpu"].is_null() {
@@ -95,7 +98,7 @@ fn container(input: &Input<'_>) -> Value {
             { "name": "metrics", "containerPort": names::API_PORT, "protocol": "TCP" },
         ],
         "readinessProbe": probe("/proxy/ready", 2, 6),
-        "livenessProbe": probe("/proxy/live", 10, 3),
+        "livenessProbe": liveness,
         "resources": { "requests": { "cpu": "50m", "memory": "32Mi" }, "limits": limits },
         "terminationMessagePolicy": "FallbackToLogsOnError",
     })

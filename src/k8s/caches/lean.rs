@@ -6,7 +6,9 @@
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Container, PersistentVolumeClaim, Pod, PodSpec, Service,
+};
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -68,7 +70,33 @@ impl_lean_for_owned!(
 impl Lean for Pod {
     fn lean(&mut self) {
         self.metadata = with_annotations(&self.metadata);
-        self.spec = None;
+        // Only a resize reads the spec.
+        let mut containers = self
+            .spec
+            .take()
+            .into_iter()
+            .flat_map(|spec| spec.containers);
+        let resources = containers
+            .find(|container| container.name == names::CONTAINER)
+            .and_then(|container| container.resources);
+        self.spec = resources.map(|mut resources| {
+            resources.claims = None;
+            for sizes in [&mut resources.limits, &mut resources.requests]
+                .into_iter()
+                .flatten()
+            {
+                sizes.retain(|name, _| name == "cpu" || name == "memory");
+            }
+            let container = Container {
+                name: names::CONTAINER.to_owned(),
+                resources: Some(resources),
+                ..Container::default()
+            };
+            PodSpec {
+                containers: vec![container],
+                ..PodSpec::default()
+            }
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use crate::cluster::facts::diagnosis::{Health, SCHEDULING_GRACE, diagnose};
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::retry;
 use crate::decision::Blocked;
+use crate::guard::count;
 use crate::reason::{Cause, Reason};
 
 #[derive(Default)]
@@ -47,8 +48,10 @@ impl Availability {
     pub fn summary(&self, observed: &Observation) -> Option<Cause> {
         let first = self.unavailable.first()?;
         let message = format!(
-            "{} of {} brokers ready: {}",
-            self.available, observed.replicas, first.message
+            "{} of {} ready: {}",
+            self.available,
+            count(observed.replicas, "broker"),
+            first.message
         );
         Some(Cause::new(first.reason, message))
     }

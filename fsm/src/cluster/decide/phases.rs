@@ -4,6 +4,7 @@ use super::availability::Availability;
 use super::parts::{Part, Plans};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::Observation;
+use crate::guard::count;
 use crate::phase::Phase::{self, Degraded, Provisioning, Scaling, Upgrading};
 use crate::reason::{Cause, Reason};
 
@@ -254,7 +255,7 @@ pub fn phase(situation: &Situation<'_>) -> (Phase, Cause) {
             Phase::Ready,
             Cause::new(
                 Reason::AsWanted,
-                format!("{brokers} of {brokers} brokers ready"),
+                format!("{brokers} of {} ready", count(brokers, "broker")),
             ),
         )
     })

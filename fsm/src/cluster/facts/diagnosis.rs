@@ -164,6 +164,10 @@ fn scheduling_failure(
             Reason::VolumeNotBound,
             format!("volume claim {} is not bound: {why}", claim.name),
         ),
+        _ if why.contains("persistentvolumeclaim") && why.contains("not found") => (
+            Reason::PrerequisiteMissing,
+            format!("its volume claim does not exist; create it: {why}"),
+        ),
         _ => (
             Reason::Unschedulable,
             format!("no node takes its pod: {why}"),

@@ -14,12 +14,15 @@ use std::time::Duration;
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::decision::{Blocked, Planned};
+use crate::decision::Blocked;
 use crate::reason::{Cause, Reason};
 use crate::window;
 
 pub use guards::{AppliesTo, GUARDS, RestartGuard};
 pub use order::NextRestart;
+
+#[doc(hidden)]
+pub use crate::compat::cluster_rollout::*;
 
 pub fn plan(observed: &Observation) -> Plan {
     plan_with(GUARDS, observed)
@@ -116,13 +119,4 @@ fn time_of_release(next: &NextRestart<'_>) -> Option<Duration> {
 /// Whether the next restart only repairs, as its broker is unavailable anyway.
 pub fn repairs(observed: &Observation) -> bool {
     NextRestart::of(observed).is_some_and(|next| next.broker.is_unavailable())
-}
-
-/// The restarts that will follow if nothing else changes, in order.
-pub fn ahead(observed: &Observation) -> Vec<Planned> {
-    let restart = |broker: &Broker| Planned {
-        step: "RestartPod",
-        on: broker.ordinal.to_string(),
-    };
-    order::in_order(observed).into_iter().map(restart).collect()
 }

@@ -36,13 +36,6 @@ impl<'a> NextRestart<'a> {
     }
 }
 
-/// All brokers that restart, in order.
-pub fn in_order(observed: &Observation) -> Vec<&Broker> {
-    let mut brokers: Vec<(&Broker, &Pod)> = to_restart(observed).collect();
-    brokers.sort_by_key(|(broker, pod)| turn(observed, broker, pod));
-    brokers.into_iter().map(|(broker, _)| broker).collect()
-}
-
 /// Brokers on an outdated revision, brokers whose restart a person asked for, and those that free
 /// their disk in this window.
 fn to_restart(observed: &Observation) -> impl Iterator<Item = (&Broker, &Pod)> {

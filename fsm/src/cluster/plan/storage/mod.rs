@@ -11,7 +11,6 @@ use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::decision::Planned;
 use crate::reason::Reason;
 use crate::window;
 
@@ -217,7 +216,8 @@ fn replace_stateful_set(Expansion { observed, set, .. }: &Expansion<'_>) -> Opti
     let step = Step::OrphanStatefulSet {
         uid: set.uid.clone(),
     };
-    let message = "the StatefulSet is replaced around the running brokers, so that new volumes have the new size";
+    let message =
+        "the StatefulSet is replaced without a restart, so that new volumes have the new size";
     is_template_outdated(observed, set)
         .then(|| Plan::act(step, Reason::ReplacingStatefulSet, message))
 }
@@ -228,10 +228,20 @@ fn is_template_outdated(observed: &Observation, set: &StatefulSet) -> bool {
 
 fn start_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     let start = expansion.scale(expansion.observed.replicas);
-    let message = "the volumes have grown; the brokers start again";
+    let (reason, message) = if expansion.observed.is_stopped_to_grow() {
+        (
+            Reason::StoppedToGrow,
+            "the volumes have grown; the brokers start again",
+        )
+    } else {
+        (
+            Reason::BrokersStarting,
+            "the brokers were stopped, and start again",
+        )
+    };
     expansion
         .are_brokers_stopped()
-        .then(|| Plan::act(start, Reason::StoppedToGrow, message))
+        .then(|| Plan::act(start, reason, message))
 }
 
 fn expand_if_full(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
@@ -260,27 +270,6 @@ fn retry(claim: &Claim, observed: &Observation) -> Step {
         // first.
         Step::TryExpansion { claim, uid, bytes }
     }
-}
-
-/// The steps that will follow if nothing else changes.
-pub fn ahead(observed: &Observation) -> Vec<Planned> {
-    let Some(set) = &observed.stateful_set else {
-        return Vec::new();
-    };
-    let grows =
-        |claim: &&Claim| expansion(claim, observed).is_some() || is_too_small(claim, observed);
-    let expand = |claim: &Claim| Planned {
-        step: "ExpandVolume",
-        on: claim.name.clone(),
-    };
-    let mut steps: Vec<Planned> = usable(observed).filter(grows).map(expand).collect();
-    if is_template_outdated(observed, set) {
-        steps.push(Planned {
-            step: "OrphanStatefulSet",
-            on: "StatefulSet".to_owned(),
-        });
-    }
-    steps
 }
 
 /// Whether the brokers are stopped so that their volumes can grow, or will be.

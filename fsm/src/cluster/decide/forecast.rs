@@ -1,0 +1,283 @@
+//! Predicts a whole change, for `kubectl rivven plan` and `status.plan`. It assumes that every step
+//! succeeds, and that Kubernetes and the brokers do their part at once.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+
+use super::operations::decide_next;
+use crate::cluster::effects::{self, edit_partitions, new_claim, set_presence};
+use crate::cluster::facts::{
+    Answer, Broker, Container, Membership, Object, Observation, Operations, Partitions, Pod,
+    PodResize, Presence, Restore, Restored,
+};
+use crate::cluster::step::Step;
+use crate::decision::{ConditionType, Decision, Planned};
+use crate::phase::Phase;
+use crate::reason::Reason;
+
+const MAX_DECISIONS: usize = 5_000;
+/// After this many decisions without a step, waiting does not help.
+const MAX_WAITS: usize = 4;
+/// Shorter waits are not reported.
+const LONG_WAIT: Duration = Duration::from_mins(1);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    Step(Step),
+    /// A step that applies an object which does not exist yet.
+    Create(Object),
+    /// The operator waits until this time, for this reason.
+    Wait(DateTime<Utc>, String),
+}
+
+#[non_exhaustive]
+pub struct Outcome {
+    pub events: Vec<Event>,
+    /// The reasons why records are unavailable meanwhile.
+    pub downtime: Vec<String>,
+    /// The last decision: the change is complete, or something blocks it.
+    pub end: Decision<Step>,
+}
+
+/// Decides and applies steps until none follows.
+pub fn run(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>) -> Outcome {
+    seen.seen_at = now;
+    seen.objects
+        .retain(|(_, presence)| *presence != Presence::Stale);
+    let revision = desired_revision(&seen, &operations);
+    let (mut events, mut downtime, mut waits) = (Vec::new(), Vec::new(), 0);
+    let mut end = decide_next(&seen, &operations, now);
+    for _ in 0..MAX_DECISIONS {
+        seen.recorded = Some(end.phase);
+        if let Some(expected) = end.condition(ConditionType::DowntimeExpected)
+            && !downtime.contains(&expected.message)
+        {
+            downtime.push(expected.message.clone());
+        }
+        for step in &end.steps {
+            events.push(match step {
+                Step::Apply(object) if seen.objects.contains(&(*object, Presence::Missing)) => {
+                    Event::Create(*object)
+                }
+                step => Event::Step(step.clone()),
+            });
+            effects::apply(&mut seen, &mut operations, step);
+            waits = 0;
+        }
+        if end.steps.is_empty() {
+            waits += 1;
+            if end.phase == Phase::Ready || end.reason == Reason::Stopped || waits > MAX_WAITS {
+                break;
+            }
+            let wait = end.requeue.unwrap_or_default().max(Duration::from_secs(1));
+            seen.seen_at += wait;
+            if wait >= LONG_WAIT {
+                let why = end
+                    .blocked_by
+                    .first()
+                    .map_or(&end.message, |blocked| &blocked.message);
+                events.push(Event::Wait(seen.seen_at, why.clone()));
+            }
+        }
+        settle(&mut seen, &mut operations, &revision);
+        end = decide_next(&seen, &operations, seen.seen_at);
+    }
+    Outcome {
+        events,
+        downtime,
+        end,
+    }
+}
+
+/// Adds the restarts and expansions that follow once nothing blocks them.
+pub(super) fn with_plan(
+    mut decision: Decision<Step>,
+    observed: &Observation,
+    operations: &Operations,
+    now: DateTime<Utc>,
+) -> Decision<Step> {
+    if decision.reason == Reason::AsWanted
+        || observed.deletion.is_some()
+        || observed.stateful_set.is_none()
+    {
+        return decision;
+    }
+    let mut unblocked = observed.clone();
+    (unblocked.paused, unblocked.min_ready) = (false, Duration::ZERO);
+    unblocked.windows.clear();
+    for claim in unblocked
+        .brokers
+        .iter_mut()
+        .filter_map(|broker| broker.claim.as_mut())
+    {
+        (claim.deleting, claim.refused) = (false, None);
+    }
+    // Moves of replicas are not listed, and thousands of partitions would slow down each reconcile.
+    if unblocked.partitions != Partitions::Unreplicated {
+        unblocked.partitions = Partitions::Known([].into());
+    }
+    let planned = |event| {
+        let Event::Step(step) = event else {
+            return None;
+        };
+        let on = match &step {
+            Step::RestartPod { ordinal, .. } | Step::ResizePod { ordinal, .. } => {
+                ordinal.to_string()
+            }
+            Step::ExpandVolume { claim, .. } => claim.clone(),
+            Step::OrphanStatefulSet { .. } => "StatefulSet".to_owned(),
+            _ => return None,
+        };
+        Some(Planned {
+            step: step.name(),
+            on,
+        })
+    };
+    decision.plan = run(unblocked, operations.clone(), now)
+        .events
+        .into_iter()
+        .filter_map(planned)
+        .collect();
+    decision
+}
+
+fn desired_revision(seen: &Observation, operations: &Operations) -> String {
+    let is_drifted = seen
+        .objects
+        .contains(&(Object::StatefulSet, Presence::Drifted));
+    let stays = !is_drifted || operations.same_template || !operations.resizes.is_empty();
+    let live = match &seen.stateful_set {
+        Some(set) if operations.resizes.is_empty() => set.update_revision.as_ref(),
+        _ => seen
+            .brokers
+            .iter()
+            .find_map(|broker| Some(&broker.pod.as_ref()?.revision)),
+    };
+    live.filter(|_| stays)
+        .map_or("next", String::as_str)
+        .to_owned()
+}
+
+/// Lets Kubernetes and the brokers react to the steps so far.
+fn settle(seen: &mut Observation, operations: &mut Operations, revision: &str) {
+    // It has been issued, and polling for its renewal would cut every wait short.
+    seen.certificate = None;
+    operations
+        .resizes
+        .retain(|_, resize| *resize == PodResize::Needed);
+    if let Some(Restore::Writing { done, .. }) = &mut seen.restore {
+        *done = Some(Restored {
+            point: String::new(),
+            records: 0,
+        });
+    }
+    let set = seen.stateful_set.as_mut().map(|set| {
+        set.update_revision
+            .get_or_insert_with(|| revision.to_owned());
+        (if set.deleting { 0 } else { set.replicas }, set.claim_bytes)
+    });
+    if seen.stateful_set.take_if(|set| set.deleting).is_some() {
+        set_presence(seen, Object::StatefulSet, Presence::Missing);
+    }
+    let next = seen.brokers.last().map_or(0, |broker| broker.ordinal + 1);
+    seen.brokers
+        .extend((next..set.unwrap_or_default().0).map(Broker::unseen));
+    for broker in &mut seen.brokers {
+        settle_broker(broker, set, revision, seen.seen_at);
+    }
+    answer(seen);
+    seen.brokers.retain(|broker| {
+        broker.ordinal < seen.replicas || broker.pod.is_some() || broker.claim.is_some()
+    });
+    edit_partitions(seen, |partition| {
+        partition.in_sync.clone_from(&partition.replicas);
+    });
+}
+
+/// `set` has the replicas and the claim size of the StatefulSet.
+fn settle_broker(broker: &mut Broker, set: Option<(u32, u64)>, revision: &str, now: DateTime<Utc>) {
+    broker.pod.take_if(|pod| {
+        pod.terminating || set.is_some_and(|(replicas, _)| broker.ordinal >= replicas)
+    });
+    broker
+        .claim
+        .take_if(|claim| claim.deleting && broker.pod.is_none());
+    if let Some((_, bytes)) = set.filter(|(replicas, _)| broker.ordinal < *replicas) {
+        broker.pod.get_or_insert_with(|| ready_pod(revision, now));
+        broker
+            .claim
+            .get_or_insert_with(|| new_claim(broker.ordinal, bytes));
+    }
+    if let Some(pod) = &mut broker.pod {
+        if !pod.is_up() {
+            *pod = ready_pod(&pod.revision, now);
+        }
+        pod.orphan = set.is_none();
+    }
+    if let Some(claim) = &mut broker.claim {
+        (claim.bound, claim.capacity) = (true, claim.capacity.max(Some(claim.requested)));
+    }
+}
+
+fn ready_pod(revision: &str, now: DateTime<Utc>) -> Pod {
+    Pod {
+        uid: "new".to_owned(),
+        revision: revision.to_owned(),
+        ready: true,
+        ready_changed: Some(now),
+        created: now,
+        orphan: false,
+        restart_asked: false,
+        held: None,
+        terminating: false,
+        gone_by: None,
+        unschedulable: None,
+        failed: None,
+        container: Container::Running,
+        restarts: 0,
+        last_exit: None,
+    }
+}
+
+/// Lets every running broker report the same members and leader.
+fn answer(seen: &mut Observation) {
+    let (clustering, (mut voters, learners)) =
+        (seen.capabilities.clustering, effects::members(seen));
+    if voters.is_empty() && seen.formed {
+        voters = (0..seen.replicas).collect();
+    }
+    let candidates = seen
+        .brokers
+        .iter()
+        .filter(|broker| broker.pod.is_some() && voters.contains(&broker.ordinal));
+    let leader = candidates
+        .min_by_key(|broker| !broker.leads_controller())
+        .map(|broker| broker.ordinal);
+    if leader.is_some() && matches!(seen.partitions, Partitions::Unknown { .. }) {
+        seen.partitions = Partitions::Known([].into());
+    }
+    for broker in &mut seen.brokers {
+        let is_member = voters.contains(&broker.ordinal) || learners.contains(&broker.ordinal);
+        let membership = match (clustering, is_member) {
+            (false, _) => Membership::Alone,
+            (true, false) => Membership::Unknown,
+            (true, true) => Membership::Of {
+                voters: voters.clone(),
+                learners: learners.clone(),
+                foreign: Vec::new(),
+            },
+        };
+        broker.answer = match broker.pod {
+            None => Answer::NotAsked,
+            Some(_) => Answer::Reported {
+                healthy: !clustering || is_member,
+                down: false,
+                version: String::new(),
+                node_id: broker.ordinal.to_string(),
+                leader: !clustering || leader == Some(broker.ordinal),
+                membership,
+            },
+        };
+    }
+}

@@ -1,0 +1,34 @@
+//! Resizes running pods, one at a time. That causes no downtime, so it waits for no window.
+
+use super::answer::Plan;
+use crate::cluster::facts::{Observation, Operations, PodResize};
+use crate::cluster::step::Step;
+use crate::reason::Reason;
+
+pub fn plan(observed: &Observation, operations: &Operations) -> Plan {
+    let mut pods = operations.resizes.iter().filter_map(|(ordinal, resize)| {
+        Some((*ordinal, observed.broker(*ordinal)?.pod.as_ref()?, resize))
+    });
+    let Some((ordinal, pod, resize)) = pods.next() else {
+        return Plan::Done;
+    };
+    let message = format!("broker {ordinal} gets its new CPU and memory without a restart");
+    match resize {
+        PodResize::Needed => Plan::act(
+            Step::ResizePod {
+                ordinal,
+                uid: pod.uid.clone(),
+            },
+            Reason::ResizingPod,
+            message,
+        ),
+        PodResize::InProgress => Plan::wait(Reason::ResizingPod, message, None),
+        PodResize::Deferred { why } => Plan::wait(
+            Reason::ResizeDeferred,
+            format!(
+                "the node of broker {ordinal} has no room yet for its new CPU and memory: {why}"
+            ),
+            None,
+        ),
+    }
+}

@@ -1,0 +1,190 @@
+//! Finds the pods that need only a change of CPU and memory, which Kubernetes can make in place.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Pod;
+use rivven_fsm::cluster::{Broker, PodResize};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::api::quantity::nanos;
+use crate::cluster::rejections;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::{compare, pod};
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_pod;
+
+const RESOURCES: [&str; 2] = ["cpu", "memory"];
+
+/// The annotation [`names::RESIZABLE`]. A pod's revision is a hash, so it cannot show what differs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Resizable {
+    /// The hash of the live template without its sizes. Any other change, also one by
+    /// `kubectl rollout restart`, makes the annotation invalid.
+    template: String,
+    revisions: BTreeSet<String>,
+}
+
+impl Resizable {
+    /// Returns the annotation to write with the `desired` StatefulSet.
+    pub(super) fn next(
+        recorded: Option<&Self>,
+        live: Option<&Value>,
+        desired: &Value,
+        brokers: &[Broker],
+    ) -> Option<Self> {
+        let Some(live) = live else {
+            return recorded.cloned();
+        };
+        let (template, wanted) = (
+            without_sizes(&live["spec"]["template"]),
+            without_sizes(&desired["spec"]["template"]),
+        );
+        let hash = compare::hash(&template);
+        let mut revisions = recorded
+            .filter(|recorded| recorded.template == hash)
+            .map(|recorded| recorded.revisions.clone())
+            .unwrap_or_default();
+        // Until the controller has caught up, the revision is that of an earlier template.
+        let is_observed = live["status"]["observedGeneration"] == live["metadata"]["generation"];
+        if is_observed && !compare::contains(&sizes(desired), &sizes(live)) {
+            revisions.extend(live["status"]["updateRevision"].as_str().map(str::to_owned));
+        }
+        revisions.retain(|revision| {
+            brokers
+                .iter()
+                .flat_map(|broker| &broker.pod)
+                .any(|pod| pod.revision == *revision)
+        });
+        (!revisions.is_empty() && compare::contains(&wanted, &template)).then_some(Self {
+            template: hash,
+            revisions,
+        })
+    }
+
+    /// Gives the `current` revision to the pods that need no restart for the `desired` StatefulSet,
+    /// and returns those that do not have their sizes yet.
+    pub(super) fn observe(
+        &self,
+        observer: &Observer,
+        key: ObjectKey<'_>,
+        (desired, current): (&Value, &str),
+        brokers: &mut [Broker],
+    ) -> BTreeMap<u32, PodResize> {
+        let (wanted, mut resizes) = (sizes(desired), BTreeMap::new());
+        for broker in brokers {
+            let Some(seen) = broker
+                .pod
+                .as_mut()
+                .filter(|pod| self.revisions.contains(&pod.revision))
+            else {
+                continue;
+            };
+            let Some(live) = broker_pod(&observer.caches, key, broker.ordinal) else {
+                continue;
+            };
+            let may_resize = seen.is_up()
+                && !rejections::is_resize_rejected(&observer.memory, &seen.uid, &wanted);
+            seen.revision = match progress(&live, &wanted) {
+                Progress::Done => current.to_owned(),
+                Progress::Resizing(resize) if may_resize => {
+                    resizes.insert(broker.ordinal, resize);
+                    current.to_owned()
+                }
+                // After a revert, the pod has the current revision and the wrong sizes.
+                _ if seen.revision == current => format!("{current}-resized"),
+                _ => continue,
+            };
+        }
+        resizes
+    }
+}
+
+enum Progress {
+    Done,
+    Resizing(PodResize),
+    NeedsRestart,
+}
+
+fn progress(live: &Pod, wanted: &Value) -> Progress {
+    let mut containers = live.spec.iter().flat_map(|spec| &spec.containers);
+    let requested = json!(
+        containers
+            .find(|container| container.name == names::CONTAINER)
+            .map(|container| &container.resources)
+    );
+    let actual =
+        pod::container_status(live, names::CONTAINER).and_then(|status| status.resources.as_ref());
+    let actual = actual.map_or_else(|| requested.clone(), |actual| json!(actual));
+    let limit = |of: &Value| of["limits"]["memory"].as_str().and_then(nanos);
+    if !compare::contains(wanted, &requested) {
+        // Below its current use, the kernel would kill the broker outside of any maintenance window.
+        let shrinks = limit(wanted).is_some() && limit(wanted) < limit(&actual);
+        return if shrinks {
+            Progress::NeedsRestart
+        } else {
+            Progress::Resizing(PodResize::Needed)
+        };
+    }
+    // A condition of an earlier generation is about an earlier request.
+    let pending = pod::condition(live, "PodResizePending").filter(|condition| {
+        condition.observed_generation.is_none()
+            || condition.observed_generation >= live.metadata.generation
+    });
+    match pending {
+        _ if compare::contains(wanted, &actual) => Progress::Done,
+        Some(pending) if pending.reason.as_deref() == Some("Infeasible") => Progress::NeedsRestart,
+        Some(pending) => Progress::Resizing(PodResize::Deferred {
+            why: pending.message.clone().unwrap_or_default(),
+        }),
+        // The kubelet rounds some sizes, so they may never be equal.
+        None if has_kubelet_finished(live) => Progress::Done,
+        None => Progress::Resizing(PodResize::InProgress),
+    }
+}
+
+fn has_kubelet_finished(live: &Pod) -> bool {
+    let observed = live
+        .status
+        .as_ref()
+        .and_then(|status| status.observed_generation);
+    observed.is_some()
+        && observed >= live.metadata.generation
+        && pod::condition(live, "PodResizeInProgress").is_none()
+}
+
+/// Returns the CPU and memory of the brokers of a StatefulSet. As in a pod, a request defaults to its limit.
+pub(crate) fn sizes(set: &Value) -> Value {
+    let (resources, mut sizes) = (
+        &set["spec"]["template"]["spec"]["containers"][0]["resources"],
+        json!({}),
+    );
+    for name in RESOURCES {
+        let limit = resources["limits"].get(name);
+        for (kind, size) in [
+            ("limits", limit),
+            ("requests", resources["requests"].get(name).or(limit)),
+        ] {
+            if let Some(size) = size {
+                sizes[kind][name] = size.clone();
+            }
+        }
+    }
+    sizes
+}
+
+/// Blanks the values and keeps the keys, because adding or removing one needs a restart.
+pub(super) fn without_sizes(template: &Value) -> Value {
+    let mut template = template.clone();
+    for kind in ["limits", "requests"] {
+        for name in RESOURCES {
+            if let Some(size) =
+                template.pointer_mut(&format!("/spec/containers/0/resources/{kind}/{name}"))
+            {
+                *size = json!("0");
+            }
+        }
+    }
+    template
+}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::ExponentialBackoff;
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::events::v1::Event;
 use parking_lot::Mutex;
 use rivven_fsm::cluster::RejectedRequest;
@@ -49,6 +50,11 @@ pub(crate) struct State {
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,
     pub retention_schedule: Option<Box<Schedule>>,
     pub retention_result: Option<Box<RetentionResult>>,
+    /// The expired records of each topic that are kept until a person confirms a restore.
+    pub kept_records: BTreeMap<String, u64>,
+
+    // A backup.
+    pub follower: Option<Box<FollowerProgress>>,
 
     // A volume claim, pod, StatefulSet or Job.
     /// The size in bytes that the API server refused for this claim.
@@ -90,6 +96,13 @@ pub(crate) struct RetentionResult {
     pub failure: Option<String>,
     /// The smallest size limit of a partition, in bytes.
     pub fewest_bytes: Option<u64>,
+}
+
+/// The last report of a continuous backup. Each value has the time at which it was stored.
+pub(crate) struct FollowerProgress {
+    pub behind: (Instant, Duration),
+    /// The value of `status.recoverableUntil`.
+    pub published: Option<(Instant, DateTime<Utc>)>,
 }
 
 /// The Events of an object, or the error that reading them returned.

@@ -152,6 +152,22 @@ pub const BACKUP: &str = "rivven.io/backup";
 pub const LAST_BACKUP: &str = "rivven.io/last-backup";
 /// Annotation of a backup: the protected restore points that may expire, separated by commas.
 pub(crate) const CONFIRM_LOSS: &str = "rivven.io/confirm-loss";
+/// Annotation of a backup: the uid of the cluster whose archive it may take over.
+pub(crate) const TAKE_OVER_ARCHIVE: &str = "rivven.io/take-over-archive";
+/// Annotation of a backup: the time of the last successful rehearsal.
+pub(crate) const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
+/// Annotation of a backup's pod: the hash of its archive's location.
+pub(crate) const ARCHIVE: &str = "rivven.io/archive";
+/// Label of a follower's pod: the hash of the name of its archive's claim.
+pub(crate) const ARCHIVE_CLAIM: &str = "rivven.io/archive-claim";
+/// Annotation of a cluster: its volume was restored, and no record expires until this is deleted.
+pub(crate) const RESTORED: &str = "rivven.io/restored";
+/// Annotation of a cluster: requests a rebuild, up to a time or `latest`.
+pub(crate) const REBUILD: &str = "rivven.io/rebuild";
+/// Annotation of a cluster: the stage of its rebuild, as JSON.
+pub(crate) const REBUILD_STATE: &str = "rivven.io/rebuild-state";
+/// Annotation of a cluster: what its rebuilds could not restore, one line each.
+pub(crate) const RECORDS_LOST: &str = "rivven.io/records-lost";
 /// Label: the restore an object belongs to.
 pub const RESTORE: &str = "rivven.io/restore";
 /// Annotation of a restore: its result, as JSON.
@@ -440,6 +456,11 @@ pub fn backup(backup: &str) -> String {
 /// Labels of every object of a backup.
 pub fn backup_labels(backup: &str) -> BTreeMap<String, String> {
     owned(select("rivven-backup", backup, "backup"), BACKUP, backup)
+}
+
+/// Labels of the pod of a continuous backup.
+pub(crate) fn follower_labels(backup: &str) -> BTreeMap<String, String> {
+    owned(select("rivven-backup", backup, "follower"), BACKUP, backup)
 }
 
 /// Job of a restore into a running cluster.

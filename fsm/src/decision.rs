@@ -66,6 +66,12 @@ condition_types! {
     SlotsInUse,
     /// No client address can have reached its connection limit. Absent if none can.
     ConnectionsAvailable,
+    /// Old restore points are deleted. Absent if they are.
+    ArchivePruned,
+    /// A lost volume could be rebuilt. Absent if it could, or without `storage.rebuild`.
+    RebuildPossible,
+    /// A rebuild could not restore the newest records. Absent once a person has acknowledged it.
+    RecordsLost,
 }
 
 impl ConditionType {
@@ -73,9 +79,10 @@ impl ConditionType {
     pub const fn calm(self) -> Option<ConditionStatus> {
         match self {
             Self::Progressing | Self::Degraded | Self::Reconciling | Self::Stalled => None,
-            Self::DowntimeExpected | Self::RestartAdvised | Self::VolumesFilling => {
-                Some(ConditionStatus::False)
-            }
+            Self::DowntimeExpected
+            | Self::RestartAdvised
+            | Self::VolumesFilling
+            | Self::RecordsLost => Some(ConditionStatus::False),
             Self::Ready
             | Self::SpecAccepted
             | Self::AclsApplied
@@ -84,6 +91,8 @@ impl ConditionType {
             | Self::ConnectorsAccepted
             | Self::Monitored
             | Self::ConnectionsAvailable
+            | Self::ArchivePruned
+            | Self::RebuildPossible
             | Self::SinksReliable
             | Self::SlotsInUse
             | Self::SpecAllowed

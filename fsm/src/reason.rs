@@ -353,6 +353,24 @@ reasons! {
     ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
     /// The broker has as many connections as one client address may have.
     ConnectionLimitReached => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh or NAT.",
+    /// The archive belongs to another cluster.
+    ArchiveOwnedByAnotherCluster needs person => "Use another path in `destination.url`. If this cluster replaces the other one, set the annotation `rivven.io/take-over-archive` as the message says.",
+    /// The records are saved, but something else is missing from the backup.
+    BackupIncomplete => "Fix what the message names; the next complete backup is Ready again.",
+    /// The backup succeeded, but old restore points could not be deleted.
+    PruningFailed => "Allow the credentials to delete objects, or remove `retention`.",
+    /// The continuous backup does not keep up with the broker, or does not report.
+    BackupBehind => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. It retries by itself.",
+    /// Restored records are older than their retention, and no record is deleted until a person confirms it.
+    RestoredRecordsKept => "Raise the retention of the topics that you need, then delete the annotation `rivven.io/restored` of the cluster.",
+    /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
+    VolumeLost => "Run `kubectl rivven rebuild`, or see \"Rebuild a lost volume\" in docs/disaster-recovery.md.",
+    /// A new volume is being written from the backup.
+    Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
+    /// The backup that `storage.rebuild` names cannot be used for a rebuild.
+    RebuildImpossible => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
+    /// The volume was rebuilt from the backup, which may lack the last records.
+    RecordsLost => "Publish the missing records again if you can, then delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
 }
 
 impl fmt::Display for Reason {

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use chrono::{DateTime, Datelike, TimeZone, Utc};
+use chrono::{DateTime, Datelike, TimeDelta, TimeZone, Utc};
 use chrono_tz::Tz;
 use croner::parser::{CronParser, Seconds, Year};
 use croner::{Cron, JobType, YEAR_UPPER_LIMIT};
@@ -64,4 +64,90 @@ fn is_always_skipped(cron: &Cron, zone: Tz, after: DateTime<Utc>) -> bool {
     });
     cron.determine_job_type() != JobType::FixedTime
         && skipped.any(|time| time.year() > after.year() + 2)
+}
+
+/// Returns a valid schedule as a CronJob accepts it, or why it cannot. Kubernetes knows Sunday as 0 only.
+pub fn for_cron_job(schedule: &str) -> Result<String, String> {
+    let upper = schedule.to_uppercase();
+    let [minute, hour, day, month, weekdays] = upper.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        return Ok(schedule.trim().to_lowercase());
+    };
+    if day.contains(['L', 'W']) || weekdays.contains(['L', '#', '+']) {
+        return Err(format!(
+            "schedule {schedule:?} has L, W, # or +, which a CronJob does not support; name days by their numbers"
+        ));
+    }
+    let ends_on_sunday = |item: &str| {
+        let range = item.split('/').next().unwrap_or_default();
+        range.ends_with('7') || range.ends_with("-SUN")
+    };
+    if !weekdays.split(',').any(ends_on_sunday) {
+        return Ok(schedule.to_owned());
+    }
+    let (cron, _) = read(&format!("0 0 * * {weekdays}"), "UTC")?;
+    // 4 January 1970 was a Sunday.
+    let days = (0..7).filter(|day| {
+        cron.is_time_matching(&(DateTime::UNIX_EPOCH + TimeDelta::days(3 + day)))
+            .unwrap_or(false)
+    });
+    let days: Vec<_> = days.map(|day| day.to_string()).collect();
+    Ok(format!("{minute} {hour} {day} {month} {}", days.join(",")))
+}
+
+/// Like [`next`], but skips a time that a clock change removes, as a CronJob does.
+pub fn next_of_cron_job(
+    schedule: &str,
+    time_zone: &str,
+    after: DateTime<Utc>,
+) -> Option<DateTime<Utc>> {
+    let (cron, zone) = read(schedule, time_zone).ok()?;
+    let times = std::iter::successors(Some(after), |time| next(schedule, time_zone, *time));
+    times.skip(1).take(8).find(|time| {
+        cron.is_time_matching(&time.with_timezone(&zone).naive_local().and_utc())
+            .unwrap_or(false)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sunday_becomes_zero_and_unsupported_days_are_refused() {
+        for (given, written) in [
+            ("7", "0"),
+            ("5-7", "0,5,6"),
+            ("1,7", "0,1"),
+            ("fri-sun", "0,5,6"),
+            ("*/7", "*/7"),
+            ("wed", "wed"),
+        ] {
+            assert_eq!(
+                for_cron_job(&format!("7 2 * JUL {given}")),
+                Ok(format!("7 2 * JUL {written}"))
+            );
+        }
+        for refused in ["0 2 L * *", "0 2 15W * *", "0 2 * * 5#2", "0 2 * * 5L"] {
+            assert!(for_cron_job(refused).is_err(), "{refused}");
+        }
+    }
+
+    #[test]
+    fn no_backup_is_due_in_the_hour_that_summer_time_skips() {
+        for (schedule, due) in [
+            ("0 2 * * *", "2027-03-29T00:00:00Z"),
+            ("30 2 * * *", "2027-03-29T00:30:00Z"),
+            ("0 3 * * *", "2027-03-28T01:00:00Z"),
+        ] {
+            assert_eq!(
+                next_of_cron_job(
+                    schedule,
+                    "Europe/Berlin",
+                    "2027-03-27T12:00:00Z".parse().unwrap()
+                ),
+                due.parse().ok()
+            );
+        }
+    }
 }

@@ -1,5 +1,5 @@
-//! Risks of a spec that is carried out anyway, because earlier releases accepted it. Each is a
-//! condition with the status `False`, and changes neither phase nor steps.
+//! Conditions that need attention and change neither phase nor steps, such as the risks of a spec that
+//! earlier releases accepted.
 
 use crate::decision::{ConditionType, Decision};
 use crate::guard::list;
@@ -38,8 +38,23 @@ impl Warning {
         condition: ConditionType::ConnectionsAvailable,
         reason: Reason::ConnectionLimitReached,
     };
+    pub const NOT_PRUNED: Self = Self {
+        condition: ConditionType::ArchivePruned,
+        reason: Reason::PruningFailed,
+    };
+    pub const REBUILD_IMPOSSIBLE: Self = Self {
+        condition: ConditionType::RebuildPossible,
+        reason: Reason::RebuildImpossible,
+    };
+    pub const RECORDS_LOST: Self = Self {
+        condition: ConditionType::RecordsLost,
+        reason: Reason::RecordsLost,
+    };
     pub const ALL: &[Self] = &[
         Self::SLOT_KEPT,
+        Self::RECORDS_LOST,
+        Self::REBUILD_IMPOSSIBLE,
+        Self::NOT_PRUNED,
         Self::CONNECTION_LIMIT,
         Self::SINK_LOSES_RECORDS,
         Self::NOT_ALLOWED,
@@ -53,6 +68,7 @@ impl Warning {
             return decision;
         };
         let message = format!("{findings}. {}", self.reason.remedy());
-        decision.with_condition(self.condition, false, self.reason, message)
+        let status = self.condition.calm() == Some(false.into());
+        decision.with_condition(self.condition, status, self.reason, message)
     }
 }

@@ -104,6 +104,12 @@ impl Allowed {
                 "inheritedMetadata.annotations",
                 Some(&spec.inherited_metadata.annotations),
             ),
+            (
+                "restoreFrom.inheritedMetadata.annotations",
+                spec.restore_from
+                    .as_ref()
+                    .map(|from| &from.inherited_metadata.annotations),
+            ),
             ("podAnnotations", Some(&spec.pod_annotations)),
             (
                 "ingress.annotations",
@@ -161,14 +167,17 @@ impl Allowed {
         if !matches(&self.images, &image) {
             refused.push(refusal(&format!("image {image}"), "images"));
         }
-        if let Some(class) = priority_class.filter(|class| !matches(&self.priority_classes, class))
-        {
-            refused.push(refusal(
-                &format!("priorityClassName {class}"),
-                "priorityClasses",
-            ));
-        }
+        refused.extend(self.refused_priority(priority_class));
         refused
+    }
+
+    pub(crate) fn refused_priority(&self, class: Option<&str>) -> Option<String> {
+        let class =
+            class.filter(|class| !class.is_empty() && !matches(&self.priority_classes, class))?;
+        Some(refusal(
+            &format!("priorityClassName {class}"),
+            "priorityClasses",
+        ))
     }
 
     fn refused_annotations(

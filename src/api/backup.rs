@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, ClusterRef, Phase, defaults, is_false};
 use super::metadata::InheritedMetadata;
-use super::pods::SecurityContextSpec;
+use super::pods::{Scheduling, SecurityContextSpec};
 
 /// Backups of the records of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -50,6 +51,9 @@ pub struct RivvenBackupSpec {
     #[serde(default = "time_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
+    /// Also save new records every few seconds. Needs a `schedule`, whose runs merge the small files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<Continuous>,
     /// Begin no more backups. One that is under way goes on.
     #[serde(default, skip_serializing_if = "is_false")]
     pub suspend: bool,
@@ -76,6 +80,9 @@ pub struct RivvenBackupSpec {
     /// ends beside a sidecar: `sidecar.istio.io/inject: "false"` keeps that of Istio away.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Where the pods run.
+    #[serde(flatten)]
+    pub scheduling: Scheduling,
 }
 
 /// Refers to a `RivvenCluster` of the same namespace.
@@ -135,6 +142,9 @@ pub struct Destination {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: Option<String>,
+    /// Get credentials from the cloud's metadata server, as with GKE Workload Identity.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub use_metadata_server: bool,
 }
 
 /// A backup that a new cluster begins with.
@@ -143,10 +153,14 @@ pub struct Destination {
 pub struct RestoreFrom {
     /// Where the records are: the `destination` of their RivvenBackup.
     pub source: Destination,
-    /// The restore point, by its name or its time. Default: the newest.
+    /// The restore point with this name, or the newest one at this time. Default: the newest saved records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
+    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes `point`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub until: Option<String>,
     /// Which topics are restored. Default: all.
     #[serde(default)]
     pub topics: TopicChoice,
@@ -155,6 +169,52 @@ pub struct RestoreFrom {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
+    /// Labels and annotations of that Job and its pods, in addition to those of the cluster.
+    #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
+    pub inherited_metadata: InheritedMetadata,
+}
+
+/// A pod that follows the broker and saves its new records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Continuous {
+    /// Seconds between two uploads. A lost disk loses the records of this time and of one upload.
+    #[serde(default = "interval_seconds")]
+    #[schemars(range(min = 1, max = 60))]
+    pub interval_seconds: u32,
+}
+
+/// How the volume of a single broker is rebuilt when its claim is gone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Rebuild {
+    /// The backup of this cluster that the new volume is written from.
+    pub backup_ref: BackupRef,
+    /// When the rebuild starts.
+    #[serde(default)]
+    pub mode: RebuildMode,
+    /// Seconds before an automatic rebuild starts, in which a person can pause the cluster.
+    #[serde(default = "delay_seconds")]
+    #[schemars(range(min = 5, max = 86_400))]
+    pub delay_seconds: u32,
+}
+
+/// Refers to a `RivvenBackup` of the same namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+pub struct BackupRef {
+    /// Name of the RivvenBackup.
+    #[schemars(length(min = 1, max = 63))]
+    pub name: String,
+}
+
+/// `OnRequest`: the rebuild starts with `kubectl rivven rebuild`. `Automatic`: also after `delaySeconds`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum RebuildMode {
+    /// A person starts it.
+    #[default]
+    OnRequest,
+    /// The operator starts it.
+    Automatic,
 }
 
 /// Which restore points are kept: those that either rule keeps. The others are deleted after each
@@ -174,6 +234,8 @@ pub struct Retention {
 
 defaults! {
     time_zone: String = "Etc/UTC";
+    interval_seconds: u32 = 5_u32;
+    delay_seconds: u32 = 60_u32;
 }
 
 /// What was observed of backups.
@@ -198,9 +260,13 @@ pub struct RivvenBackupStatus {
     /// When the last backup that succeeded ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<Time>,
-    /// It has all records from before this time.
+    /// The archive has all records from before this time. A continuous backup updates it at most once a
+    /// minute, and only after new records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recoverable_until: Option<Time>,
+    /// When `kubectl rivven rehearse` last restored this backup successfully.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_rehearsal: Option<Time>,
     /// When the next one begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Time>,

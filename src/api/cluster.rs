@@ -10,7 +10,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::backup::RestoreFrom;
+use super::backup::{Rebuild, RestoreFrom};
 use super::common::{MetricsSpec, defaults, is_false, is_zero};
 use super::metadata::InheritedMetadata;
 use super::security::{AuthSpec, TlsSpec};
@@ -253,6 +253,10 @@ pub struct StorageSpec {
     /// operator's chart and a storage class that can expand. `size` stays as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_expand: Option<AutoExpand>,
+    /// Write a new volume from a backup when the claim is gone, instead of starting an empty broker.
+    /// Only for Rivven 0.0.22.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
 }
 
 /// How volumes grow by themselves: by a quarter each time, and at least by 10Gi.
@@ -515,6 +519,7 @@ impl Default for StorageSpec {
             scale_in_policy: scale_in(),
             delete_expired: None,
             auto_expand: None,
+            rebuild: None,
         }
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
-    EnvVar, ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, EnvVar, ResourceRequirements, Toleration, TopologySpreadConstraint,
 };
 use kube::KubeSchema;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{defaults, is_false};
@@ -43,6 +44,40 @@ impl Default for SecurityContextSpec {
             fs_group: user(),
             assigned_by_platform: false,
         }
+    }
+}
+
+// A doc comment would replace the description of the spec that includes these fields.
+#[allow(missing_docs, reason = "see above")]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Scheduling {
+    /// Affinity of the pods. Default: the node affinity of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+    /// Labels of the nodes that the pods run on. Default: those of the cluster; `{}` is any node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("maxProperties" = 32))]
+    pub node_selector: Option<BTreeMap<String, String>>,
+    /// Taints that the pods tolerate. Default: those of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub tolerations: Option<Vec<Toleration>>,
+    /// Priority class of the pods. Default: that of the cluster; an empty name is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub priority_class_name: Option<String>,
+}
+
+impl Scheduling {
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut problems = toleration_problems(self.tolerations.as_deref().unwrap_or_default());
+        problems.extend(
+            self.node_selector
+                .iter()
+                .flat_map(|labels| selector_problems("nodeSelector", labels)),
+        );
+        problems
     }
 }
 

@@ -112,6 +112,14 @@ impl RivvenClusterSpec {
         ));
         problems.extend(self.pods().problems());
         problems.extend(self.external_problems());
+        if let Some(from) = &self.restore_from {
+            let own = from
+                .inherited_metadata
+                .problems()
+                .into_iter()
+                .chain(until_problem(from.until.as_deref(), from.point.as_deref()));
+            problems.extend(own.map(|problem| format!("restoreFrom.{problem}")));
+        }
         problems.extend(reserved_variables(&self.env, &RESERVED_ENV));
         if self.metrics.port != crate::names::API_PORT {
             problems.push(
@@ -414,7 +422,16 @@ impl RivvenBackupSpec {
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("backup", name, BACKUP_NAME_LIMIT);
         let schedule = self.schedule.as_ref();
-        problems.extend(schedule.and_then(|cron| schedule::problem(cron, &self.time_zone)));
+        problems.extend(schedule.and_then(|cron| {
+            schedule::problem(cron, &self.time_zone).or_else(|| schedule::for_cron_job(cron).err())
+        }));
+        if self.continuous.is_some() && schedule.is_none() {
+            problems.push(
+                "continuous: needs a schedule, whose runs merge its files and apply the retention"
+                    .to_owned(),
+            );
+        }
+        problems.extend(self.scheduling.problems());
         problems.extend(self.inherited_metadata.problems());
         problems.extend(resource_problems(self.resources.as_ref()));
         problems
@@ -427,6 +444,8 @@ impl RivvenRestoreSpec {
         let mut problems = name_problems("restore", name, RESTORE_NAME_LIMIT);
         problems.extend(self.inherited_metadata.problems());
         problems.extend(resource_problems(self.resources.as_ref()));
+        problems.extend(self.scheduling.problems());
+        problems.extend(until_problem(self.until.as_deref(), self.point.as_deref()));
         for (old, new) in &self.rename {
             for name in [old, new] {
                 if let Err(problem) = topic_config::check_name(name) {
@@ -436,6 +455,18 @@ impl RivvenRestoreSpec {
         }
         problems
     }
+}
+
+fn until_problem(until: Option<&str>, point: Option<&str>) -> Option<String> {
+    let until = until?;
+    if point.is_some() {
+        return Some("until: excludes point; remove one of them".to_owned());
+    }
+    chrono::DateTime::parse_from_rfc3339(until).err().map(|_| {
+        format!(
+            "until: {until:?} is not a time with a zone; write one such as 2026-12-18T09:41:07Z"
+        )
+    })
 }
 
 /// The schema's rule for the name of a connector.

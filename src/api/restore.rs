@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::backup::{Destination, LocalClusterRef, TopicChoice};
 use super::common::{BlockedBy, Phase, is_false};
 use super::metadata::InheritedMetadata;
-use super::pods::SecurityContextSpec;
+use super::pods::{Scheduling, SecurityContextSpec};
 
 /// Writes saved records into a RivvenCluster that runs, once.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -41,10 +41,14 @@ pub struct RivvenRestoreSpec {
     pub cluster_ref: LocalClusterRef,
     /// Where the records are: the `destination` of their RivvenBackup.
     pub source: Destination,
-    /// The restore point, by its name or its time. Default: the newest.
+    /// The restore point with this name, or the newest one at this time. Default: the newest saved records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
+    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes `point`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub until: Option<String>,
     /// Which topics are restored, by their saved names. Default: all.
     #[serde(default)]
     pub topics: TopicChoice,
@@ -69,6 +73,9 @@ pub struct RivvenRestoreSpec {
     /// Labels and annotations of the Job and its pods, for policies that ask for them.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Where the pods run.
+    #[serde(flatten)]
+    pub scheduling: Scheduling,
 }
 
 /// What was observed of a restore.

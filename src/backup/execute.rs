@@ -1,5 +1,6 @@
 //! The steps of a backup.
 
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
@@ -25,7 +26,7 @@ pub(crate) async fn backup_step(
         Step::Delete { .. } => executor.ensure_sole_leader().await?,
     }
     match step {
-        Step::Note(success) => record_success(executor, backup, success, &[]).await,
+        Step::Note(success) => record_success(executor, backup, success, None).await,
         Step::Apply(object) => {
             let (desired, live) = (view.desired.get(object), view.live.get(object));
             executor.write(desired, live, None).await
@@ -37,6 +38,11 @@ pub(crate) async fn backup_step(
             let policy = Some(PropagationPolicy::Foreground);
             match object {
                 Object::Job => executor.delete::<Job>(&namespace, &name, uid, policy).await,
+                Object::Follower => {
+                    executor
+                        .delete::<Deployment>(&namespace, &name, uid, policy)
+                        .await
+                }
                 Object::CronJob => {
                     executor
                         .delete::<CronJob>(&namespace, &name, uid, policy)
@@ -48,18 +54,18 @@ pub(crate) async fn backup_step(
     }
 }
 
-/// Records a success, and the restore points that it reported as protected.
+/// Records a success, and what else its run has `reported`.
 pub(crate) async fn record_success(
     executor: &Executor,
     backup: &mut RivvenBackup,
     success: &Success,
-    protected: &[String],
+    reported: Option<&LastBackup>,
 ) -> StepResult {
     executor.ensure_leader()?;
-    let last = LastBackup {
-        success: success.clone(),
-        protected: protected.to_vec(),
-    };
+    let mut last = reported
+        .cloned()
+        .unwrap_or_else(|| LastBackup::new(backup, success.clone()));
+    last.success = success.clone();
     executor
         .annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
         .await?;

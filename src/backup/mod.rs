@@ -1,12 +1,14 @@
 //! Reconciles a `RivvenBackup`.
 
+mod desired;
 pub(crate) mod execute;
+mod follower;
 pub(crate) mod observe;
 pub mod render;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::backup::{Step, decide, report_losses};
+use rivven_fsm::backup::{Findings, Object, Step, decide, report_losses};
 use rivven_fsm::{Decision, Kind};
 
 use self::execute::{backup_step, record_success};
@@ -16,15 +18,16 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::poll_progress;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
+use crate::k8s::write::status::kubernetes_time;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::archive::{Risks, find_risks};
-use crate::shared::last_backup::confirmed_losses;
+use crate::shared::last_backup::{LastBackup, confirmed_losses};
 
 pub(crate) struct Observed {
     view: BackupView,
-    /// The restore points with records that the broker has lost.
-    protected: Vec<String>,
+    last: Option<LastBackup>,
+    findings: Findings,
     risks: Risks,
 }
 
@@ -41,7 +44,7 @@ impl Reconciler for RivvenBackup {
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
-        let (view, protected) = observe_backup(observer, self, ctx.now()).await?;
+        let (view, last) = observe_backup(observer, self, ctx.now()).await?;
         let risks = find_risks(
             &observer.caches,
             &observer.settings,
@@ -49,18 +52,41 @@ impl Reconciler for RivvenBackup {
             &spec.inherited_metadata,
             &spec.destination,
         );
+        let mut findings = Findings::default();
+        if let Some(last) = &last {
+            let shortfalls = last.shortfalls.clone();
+            (findings.incomplete, findings.not_pruned) =
+                (shortfalls.incomplete, shortfalls.not_pruned);
+        }
+        if view
+            .desired
+            .get(&Object::Follower)
+            .is_some_and(|follower| follower["spec"]["replicas"] == 1)
+        {
+            findings.follower = Some(follower::observe(observer, self, ctx.now()).await);
+        } else {
+            let [.., uid] = identity(&self.metadata);
+            observer.memory.get(uid, |state| state.follower.take());
+        }
         Ok(Observed {
             view,
-            protected,
+            last,
+            findings,
             risks,
         })
     }
 
     fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
         let (seen, [namespace, name, _]) = (&observed.view.observation, identity(&self.metadata));
-        let (mut protected, confirmed) = (observed.protected.clone(), confirmed_losses(self));
+        let mut protected = observed
+            .last
+            .as_ref()
+            .map(|last| last.protected.clone())
+            .unwrap_or_default();
+        let confirmed = confirmed_losses(self);
         protected.retain(|point| !confirmed.contains(&point.as_str()));
         let decision = report_losses(decide(seen, now), seen, (namespace, name), &protected);
+        let decision = observed.findings.report(decision, seen, now);
         poll_progress(observed.risks.report(decision), seen.running.is_some())
     }
 
@@ -72,12 +98,36 @@ impl Reconciler for RivvenBackup {
     ) -> Self::Status {
         let view = &observed.view;
         let run = (view.next, view.progress);
-        status::build(self, &view.observation, run, decision, now)
+        let mut status = status::build(self, &view.observation, run, decision, now);
+        if self.spec.continuous.is_some() && observed.last.is_some() {
+            // Saved records stay saved while the follower is silent or stopped.
+            let before = self
+                .status
+                .as_ref()
+                .and_then(|status| status.recoverable_until.clone());
+            let reported = observed
+                .findings
+                .follower
+                .as_ref()
+                .and_then(|follower| follower.recoverable_until);
+            status.recoverable_until = status
+                .recoverable_until
+                .max(reported.map(kubernetes_time).or(before));
+        }
+        status
     }
 
     fn export_metrics(&self, ctx: &Context, observed: &Observed) {
-        if let Some(last) = observed.view.observation.last() {
-            let [namespace, name, _] = identity(&self.metadata);
+        let ([namespace, name, _], follower) = (
+            identity(&self.metadata),
+            observed.findings.follower.as_ref(),
+        );
+        ctx.metrics
+            .backup_behind(namespace, name, follower.map(|follower| follower.behind));
+        if let Some(mut last) = observed.view.observation.last() {
+            last.until = follower
+                .and_then(|follower| follower.recoverable_until)
+                .map_or(last.until, |until| until.max(last.until));
             ctx.metrics.backup(namespace, name, &last);
         }
     }
@@ -85,7 +135,7 @@ impl Reconciler for RivvenBackup {
     async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {
         match step {
             Step::Note(success) => {
-                record_success(&ctx.executor, self, success, &observed.protected).await
+                record_success(&ctx.executor, self, success, observed.last.as_ref()).await
             }
             _ => backup_step(&ctx.executor, self, &observed.view, step).await,
         }

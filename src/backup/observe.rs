@@ -14,21 +14,22 @@ use rivven_fsm::{Reason, schedule};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::render;
-use crate::api::backup::Retention;
+use super::{desired, render};
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, read_progress};
-use crate::k8s::key::identity;
-use crate::k8s::ownership::{compare_object, is_controlled};
+use crate::k8s::key::{ObjectKey, identity};
+use crate::k8s::ownership::{compare_object, is_controlled, ownership, uid_of};
 use crate::k8s::pod;
+use crate::k8s::redact::sanitize;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
+use crate::shared::archive_job::archive_id;
 use crate::shared::canary;
-use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, confirmed_losses, point_time};
+use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, Shortfalls, point_time};
 
 /// The observed state of a backup, and the objects that its steps write.
 pub struct BackupView {
@@ -54,6 +55,8 @@ struct RunResult {
     gaps: u64,
     #[serde(default)]
     protected: Vec<String>,
+    #[serde(flatten)]
+    shortfalls: Shortfalls,
 }
 
 /// The pods of a backup, by outcome.
@@ -64,13 +67,16 @@ struct Runs {
     running: Option<Arc<Pod>>,
 }
 
-/// Returns the view of a backup, and the restore points that the last run reported as protected.
+/// Returns the view of a backup, and its last success.
 pub(crate) async fn observe_backup(
     observer: &Observer,
     backup: &RivvenBackup,
     now: DateTime<Utc>,
-) -> Result<(BackupView, Vec<String>), ObserveError> {
-    let ([namespace, name, uid], spec) = (identity(&backup.metadata), &backup.spec);
+) -> Result<(BackupView, Option<LastBackup>), ObserveError> {
+    let ([namespace, name, uid], spec) = (
+        identity(&backup.metadata),
+        &desired::effective_spec(&observer.caches, backup),
+    );
     let noted = LastBackup::of(backup, now);
     let object = names::backup(name);
     let cron_job = observer.caches.cron_jobs.get(namespace, &object);
@@ -83,34 +89,26 @@ pub(crate) async fn observe_backup(
             .as_deref()
             .and_then(|live| live.meta().uid.as_deref()),
     ];
-    let runs = runs_since(
-        &observer.caches,
-        namespace,
-        name,
-        &owners,
-        noted.as_ref(),
-        now,
-    );
-    let newest = runs.success.as_ref().or(noted.as_ref());
-    let protected = newest
-        .map(|last| last.protected.clone())
-        .unwrap_or_default();
-
+    let any_success = LastBackup::of_any_archive(backup, now);
+    let runs = runs_since(&observer.caches, backup, &owners, any_success.as_ref(), now);
+    let newest = runs.success.as_ref().or(noted.as_ref()).cloned();
     let progress = read_progress(&observer.brokers, runs.running.as_deref()).await;
     let mut observation = fsm::Observation {
         recorded: backup.phase(),
         deletion: backup.metadata.deletion_timestamp.is_some(),
         requested: fsm::RequestedSpec {
-            suspended: spec.suspend,
-            problems: spec.problems(name),
+            suspended: backup.spec.suspend,
+            problems: backup.spec.problems(name),
             unsupported: archive_unsupported(
                 &observer.caches,
                 &observer.settings,
                 namespace,
                 &spec.cluster_ref.name,
+                &spec.scheduling,
             ),
         },
-        // The records of a broker that refuses writes can still be saved.
+        // The records of a broker that refuses writes can still be saved, and a rebuild needs the
+        // follower to stop.
         cluster: canary::resolve_cluster_despite(
             &observer.caches,
             namespace,
@@ -119,6 +117,8 @@ pub(crate) async fn observe_backup(
                 Reason::RecordsGone,
                 Reason::MembershipLost,
                 Reason::WritesRefused,
+                Reason::VolumeLost,
+                Reason::Rebuilding,
             ],
         ),
         prerequisites: archive_prerequisites(&observer.reader, namespace, &spec.destination)
@@ -132,9 +132,10 @@ pub(crate) async fn observe_backup(
     };
     let last = observation.last();
 
-    // The first backup runs immediately, so that the user sees whether it works. The CronJob is
-    // created only after that, because pruning needs exclusive access to the archive.
-    let is_first = last.is_none() && cron_job.is_none();
+    // The first backup to an archive runs immediately, so that the user sees whether it works.
+    let is_retried =
+        any_success.is_some() || backup.annotations().contains_key(names::TAKE_OVER_ARCHIVE);
+    let is_first = last.is_none() && (cron_job.is_none() || is_retried);
     let first_done = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
     let input = render::Input {
         name,
@@ -148,40 +149,31 @@ pub(crate) async fn observe_backup(
             .unwrap_or_default(),
         since: &since(cron_job.as_deref(), spec, now),
     };
-    let (mut desired, mut live) = (BTreeMap::new(), BTreeMap::new());
-    if spec.schedule.is_some() && first_done {
-        desired.insert(
-            Object::CronJob,
-            desired_cron_job(&observer.caches, backup, &input),
-        );
-        let found = observer
-            .reader
-            .owned(&observer.caches, "CronJob", namespace, &object);
-        live.extend(found.await?.map(|found| (Object::CronJob, found)));
-    } else if let Some(cron_job) = &cron_job {
-        let surplus = Presence::Surplus {
-            uid: cron_job.uid().unwrap_or_default(),
-        };
-        observation.objects.push((Object::CronJob, surplus));
-    }
-    if is_first && (!spec.suspend || job.is_some()) {
-        desired.insert(Object::Job, render::job(&input));
-        let found = observer
-            .reader
-            .owned(&observer.caches, "Job", namespace, &object);
-        live.extend(found.await?.map(|found| (Object::Job, found)));
-    }
-    for (object, desired) in &desired {
-        let live = live.get(object);
-        let presence = match object {
-            Object::Job => compare_job(Some(desired), live, uid).unwrap_or(Presence::Missing),
-            Object::CronJob => compare_object(&observer.memory, desired, live, uid),
-        };
-        observation.objects.push((*object, presence));
-    }
-
+    let has_follower = observer
+        .caches
+        .deployments
+        .get(namespace, &object)
+        .is_some();
+    let needed = [
+        (Object::Job, is_first && (!spec.suspend || job.is_some())),
+        (Object::CronJob, first_done),
+        (Object::Follower, last.is_some() || has_follower),
+    ];
+    let render = |(object, _)| Some((object, desired::object(observer, backup, &input, object)?));
+    let desired = needed
+        .into_iter()
+        .filter(|(_, is_needed)| *is_needed)
+        .filter_map(render)
+        .collect();
+    let live = compare(
+        observer,
+        ObjectKey::of(backup),
+        &desired,
+        &mut observation.objects,
+    )
+    .await?;
     let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
-    let after = |time| schedule::next(schedule?, &spec.time_zone, time);
+    let after = |time| schedule::next_of_cron_job(schedule?, &spec.time_zone, time);
     let begun = cron_job.as_deref().and_then(recorded_since);
     observation.due =
         begun.and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
@@ -192,34 +184,57 @@ pub(crate) async fn observe_backup(
         desired,
         live,
     };
-    Ok((view, protected))
+    Ok((view, newest))
 }
 
-/// No restore point is deleted while the records of the cluster are gone.
-fn desired_cron_job(caches: &Caches, backup: &RivvenBackup, input: &render::Input<'_>) -> Value {
-    let mut spec = backup.spec.clone();
-    let cluster = &spec.cluster_ref.name;
-    if caches.is_cluster(input.namespace, cluster, canary::are_records_gone) {
-        spec.retention = Retention::default();
+/// Compares the desired objects with the live ones, and returns those. A finished Job stays for its log.
+async fn compare(
+    observer: &Observer,
+    key: ObjectKey<'_>,
+    desired: &BTreeMap<Object, Value>,
+    compared: &mut Vec<(Object, Presence)>,
+) -> Result<BTreeMap<Object, Value>, ObserveError> {
+    let (caches, name, mut all) = (&observer.caches, names::backup(key.name), BTreeMap::new());
+    for object in [Object::Job, Object::CronJob, Object::Follower] {
+        let Some(desired) = desired.get(&object) else {
+            let surplus = caches
+                .json(object.kind(), key.namespace, &name)
+                .filter(|live| {
+                    object != Object::Job && ownership(live, key.uid) == Presence::Current
+                });
+            compared.extend(surplus.map(|live| (object, Presence::Surplus { uid: uid_of(&live) })));
+            continue;
+        };
+        let live = observer
+            .reader
+            .owned(caches, object.kind(), key.namespace, &name)
+            .await?;
+        let presence = match object {
+            Object::Job => {
+                compare_job(Some(desired), live.as_ref(), key.uid).unwrap_or(Presence::Missing)
+            }
+            Object::CronJob | Object::Follower => {
+                compare_object(&observer.memory, desired, live.as_ref(), key.uid)
+            }
+        };
+        compared.push((object, presence));
+        all.extend(live.map(|live| (object, live)));
     }
-    render::cron_job_with_confirmations(
-        &render::Input {
-            spec: &spec,
-            ..*input
-        },
-        &confirmed_losses(backup),
-    )
+    Ok(all)
 }
 
 /// Returns the outcomes of pods since the `noted` success, for Jobs that one of `owners` controls.
 fn runs_since(
     caches: &Caches,
-    namespace: &str,
-    name: &str,
+    backup: &RivvenBackup,
     owners: &[Option<&str>],
     noted: Option<&LastBackup>,
     now: DateTime<Utc>,
 ) -> Runs {
+    let ([namespace, name, _], archive) = (
+        identity(&backup.metadata),
+        archive_id(&backup.spec.destination),
+    );
     let is_labelled = |meta: &ObjectMeta| {
         meta.labels
             .iter()
@@ -240,9 +255,16 @@ fn runs_since(
     let mut runs = Runs::default();
     let is_new = |at| noted.is_none_or(|noted| at > noted.success.at);
     for pod in pods_of_jobs(caches, namespace, &jobs) {
+        if pod
+            .annotations()
+            .get(names::ARCHIVE)
+            .is_some_and(|of| *of != archive)
+        {
+            continue;
+        }
         match outcome(&pod) {
             Attempt::Succeeded(end) => {
-                if let Some(success) = success(end)
+                if let Some(success) = success(backup, end)
                     .checked(now)
                     .filter(|last| is_new(last.success.at))
                 {
@@ -263,7 +285,7 @@ fn runs_since(
 }
 
 /// Parses the result of a successful pod. Without a termination message, only the times are known.
-fn success(end: &ContainerStateTerminated) -> LastBackup {
+fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup {
     let time = |time: &Option<_>| time.as_ref().map(pod::time).unwrap_or_default();
     let result: Option<RunResult> = end
         .message
@@ -278,8 +300,21 @@ fn success(end: &ContainerStateTerminated) -> LastBackup {
         gaps: result.as_ref().map_or(0, |result| result.gaps),
         new_gaps: 0,
     };
-    let protected = result.map(|result| result.protected).unwrap_or_default();
-    LastBackup { success, protected }
+    let mut last = LastBackup::new(backup, success);
+    if let Some(RunResult {
+        protected,
+        shortfalls,
+        ..
+    }) = result
+    {
+        let clean = |text: Option<String>| text.map(|text| sanitize(&text, &[]));
+        last.protected = protected;
+        last.shortfalls = Shortfalls {
+            incomplete: clean(shortfalls.incomplete),
+            not_pruned: clean(shortfalls.not_pruned),
+        };
+    }
+    last
 }
 
 fn recorded_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {

@@ -1,8 +1,9 @@
-//! The Job and the CronJob of a backup.
+//! The Job, the CronJob and the Deployment of a backup.
 
 use serde_json::{Value, json};
 
 use crate::api::RivvenBackupSpec;
+use crate::api::backup::Continuous;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec;
 use crate::names;
@@ -38,10 +39,13 @@ impl Input<'_> {
     }
 
     fn pod_metadata(&self) -> Value {
-        metadata::of_job_pods(
+        let mut metadata = metadata::of_job_pods(
             &self.spec.inherited_metadata,
             &names::backup_labels(self.name),
-        )
+        );
+        metadata["annotations"][names::ARCHIVE] =
+            json!(archive_job::archive_id(&self.spec.destination));
+        metadata
     }
 }
 
@@ -51,6 +55,7 @@ pub fn job(input: &Input<'_>) -> Value {
     // The hash covers the spec, except for the fields that affect only the CronJob.
     let hashed = RivvenBackupSpec {
         schedule: None,
+        continuous: None,
         time_zone: String::new(),
         suspend: false,
         ..input.spec.clone()
@@ -81,41 +86,66 @@ pub fn cron_job(input: &Input<'_>) -> Value {
     })
 }
 
-/// Renders a CronJob whose runs confirm the loss of these restore points.
-pub(crate) fn cron_job_with_confirmations(input: &Input<'_>, points: &[&str]) -> Value {
-    let mut cron_job = cron_job(input);
-    let env = cron_job.pointer_mut("/spec/jobTemplate/spec/template/spec/containers/0/env");
-    if let Some(Value::Array(env)) = env.filter(|_| !points.is_empty()) {
-        // Not a flag, because an older image would refuse to run with an unknown flag.
-        env.push(json!({ "name": "RIVVEN_BACKUP_CONFIRM_LOSS", "value": points.join(",") }));
+/// Renders the Deployment of the continuous backup.
+pub(super) fn follower(input: &Input<'_>, continuous: &Continuous) -> Value {
+    let interval = (
+        "--interval-seconds",
+        Some(continuous.interval_seconds.to_string()),
+    );
+    let mut pod = run(input, "follow", vec![interval]).pod();
+    pod["restartPolicy"] = json!("Always");
+    let labels = names::follower_labels(input.name);
+    let mut metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
+    if let Some(claim) = archive_job::claim_label(&input.spec.destination) {
+        metadata["labels"][names::ARCHIVE_CLAIM] = json!(claim);
     }
-    cron_job
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": input.metadata(),
+        "spec": {
+            "replicas": u8::from(!input.spec.suspend),
+            // The claim of a folder may attach to one node only.
+            "strategy": { "type": "Recreate" },
+            "selector": { "matchLabels": labels },
+            "template": { "metadata": metadata, "spec": pod },
+        },
+    })
 }
 
 fn job_spec(input: &Input<'_>) -> Value {
+    let (retention, number) = (&input.spec.retention, |number: u32| number.to_string());
+    let options = vec![
+        ("--keep-last", retention.keep_last.map(number)),
+        ("--keep-days", retention.keep_days.map(number)),
+        ("--result", Some(RESULT.to_owned())),
+    ];
+    run(input, "create", options).job_spec(&input.pod_metadata())
+}
+
+fn run<'a>(
+    input: &Input<'a>,
+    command: &'static str,
+    more: Vec<(&'static str, Option<String>)>,
+) -> Run<'a> {
     let spec = input.spec;
     let broker = names::client_service(&spec.cluster_ref.name);
-    let number = |number: Option<u32>| number.map(|number| number.to_string());
+
     let mut options = vec![
         ("--broker", Some(format!("{broker}:{}", names::CLIENT_PORT))),
         ("--output", Some(archive_job::location(&spec.destination))),
     ];
     options.extend(archive_job::topics(&spec.topics));
-    options.extend([
-        ("--keep-last", number(spec.retention.keep_last)),
-        ("--keep-days", number(spec.retention.keep_days)),
-        ("--result", Some(RESULT.to_owned())),
-    ]);
+    options.extend(more);
     let mut security_context = pod_spec::security_context(&spec.security_context);
     security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
-    let run = Run {
+    Run {
         image: input.image,
         archive: &spec.destination,
         service_account: spec.service_account_name.as_deref(),
         security_context,
         resources: spec.resources.as_ref(),
-        command: "create",
+        command,
         options,
-    };
-    run.job_spec(&input.pod_metadata())
+    }
 }

@@ -7,6 +7,8 @@ use rivven_fsm::{Decision, backup};
 use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
+use crate::names;
+use crate::shared::last_backup::CLOCK_SKEW;
 
 /// Builds the status of a backup. `next` is the start time of the next run.
 pub fn build(
@@ -26,6 +28,12 @@ pub fn build(
         progress: progress.map(percent),
         last_success: last.map(|last| kubernetes_time(last.at)),
         recoverable_until: last.map(|last| kubernetes_time(last.until)),
+        last_rehearsal: object
+            .annotations()
+            .get(names::LAST_REHEARSAL)
+            .and_then(|at| at.parse().ok())
+            .filter(|at| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(at))
+            .map(kubernetes_time),
         next: next.map(kubernetes_time),
         records: last.map(|last| last.records),
         bytes: last.map(|last| last.bytes),

@@ -69,7 +69,7 @@ pub use listing::Listing;
 pub use login::Login;
 pub(crate) use offsets::{Start, commit_start_offsets};
 pub use remembered::Freshness;
-pub(crate) use reports::{ProxyStatus, connections, proxy_status};
+pub(crate) use reports::{ProxyStatus, connections, follower_status, proxy_status};
 pub use secrets::without_secrets;
 pub use tls::{Certificate, Tls};
 pub use token::Token;

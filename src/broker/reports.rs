@@ -1,5 +1,6 @@
 //! Status reports that are read over HTTP.
 
+use chrono::{DateTime, Utc};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -31,6 +32,23 @@ pub(crate) async fn proxy_status(
         files: one_line(&files),
         error: error.as_deref().map(one_line),
     })
+}
+
+/// The response of `rivven-backup follow`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FollowerStatus {
+    pub recoverable_until: Option<DateTime<Utc>>,
+    pub behind_seconds: u32,
+    pub error: Option<String>,
+    pub diverged: Option<String>,
+}
+
+pub(crate) async fn follower_status(
+    brokers: &Brokers,
+    address: &BrokerAddress,
+) -> Result<FollowerStatus, Error> {
+    get(brokers, address, "progress", "/").await
 }
 
 /// Returns the number of a standalone broker's client connections, at most once per resync.

@@ -14,7 +14,7 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Step, decide_with_operations};
-use rivven_fsm::retention::Enforcement;
+use rivven_fsm::retention::{Enforcement, report_kept};
 use rivven_fsm::warning::Warning;
 use rivven_fsm::{Decision, Kind, Reason};
 
@@ -42,6 +42,8 @@ pub(crate) struct Observed {
     /// The settings of the accepted spec that this installation does not allow.
     not_allowed: Vec<String>,
     connection_limit: Option<String>,
+    /// The expired records that are kept until a person confirms a restore.
+    kept_records: u64,
 }
 
 impl Reconciler for RivvenCluster {
@@ -67,6 +69,7 @@ impl Reconciler for RivvenCluster {
                     .zip(view.token.as_ref()),
             )
             .await,
+            kept_records: observe::conditions::kept_records(&observer.memory, self),
             poll_interval: poll_interval(observer, seen),
             not_allowed: match seen.admission.refusals() {
                 [] => Vec::new(),
@@ -85,11 +88,24 @@ impl Reconciler for RivvenCluster {
             seen.seen_at,
         );
         if let Some(retention) = &observed.retention {
-            decision = retention.tell(decision);
+            let [namespace, name, _] = identity(&self.metadata);
+            decision = report_kept(
+                retention.tell(decision),
+                observed.kept_records,
+                (namespace, name),
+            );
         }
         if let Some(interval) = observed.poll_interval {
             decision = decision.look_again_in(interval);
         }
+        let backup_problem = &observed.view.operations.rebuild.backup_problem;
+        if backup_problem.is_some() {
+            // A change of a backup does not trigger its cluster.
+            decision = Warning::REBUILD_IMPOSSIBLE
+                .report(decision, backup_problem.as_slice())
+                .look_again_in(Duration::from_secs(10));
+        }
+        let decision = Warning::RECORDS_LOST.report(decision, &observe::conditions::losses(self));
         let decision =
             Warning::CONNECTION_LIMIT.report(decision, observed.connection_limit.as_slice());
         Warning::NOT_ALLOWED.report(decision, &observed.not_allowed)
@@ -123,6 +139,9 @@ impl Reconciler for RivvenCluster {
         match step {
             // Later writes, and the next reconcile, need the new `resourceVersion`.
             Step::RecordCanary(state) => record_canary(executor, self, state).await,
+            Step::RecordRebuild(stage) => {
+                execute::restore::record_rebuild(executor, self, *stage).await
+            }
             _ => cluster_step(executor, self, &observed.view, brokers, step).await,
         }
     }

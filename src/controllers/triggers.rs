@@ -20,8 +20,8 @@ use crate::k8s::changes::{BACKLOG, Changes, Name, Trigger, name_of};
 use crate::k8s::compare;
 use crate::k8s::pod::container_id;
 use crate::names;
-use crate::shared::canary;
 use crate::shared::cluster_ref::serves;
+use crate::shared::{canary, rebuild};
 
 #[derive(Clone)]
 pub(super) struct Triggers {
@@ -51,6 +51,8 @@ impl Triggers {
             (&meta.uid, &meta.deletion_timestamp),
             status.map(|status| (status.phase, serves(status))),
             canary::are_records_gone(cluster),
+            rebuild::recorded(cluster).stage.suspends_backups(),
+            cluster.annotations().contains_key(names::RESTORED),
             canary::has_reason(cluster, &[Reason::Stopped]),
             canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
             &cluster.spec.allowed_namespaces,

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use rivven_fsm::cluster as fsm;
 
-use super::redact::last_error;
+use super::redact::{last_error, last_error_of_job};
 use crate::api::quantity::bytes;
 use crate::broker::BrokerAddress;
 use crate::names;
@@ -155,6 +155,15 @@ fn state(state: &ContainerState) -> fsm::Container {
 fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     let ended = |state: &Option<ContainerState>| state.as_ref().and_then(|s| s.terminated.clone());
     let exit = ended(&container.state).or_else(|| ended(&container.last_state))?;
+    let is_job = pod
+        .owner_references()
+        .iter()
+        .any(|owner| owner.kind == "Job");
+    let excerpt = if is_job {
+        last_error_of_job
+    } else {
+        last_error
+    };
     let which = match container.name.as_str() {
         names::CONTAINER => String::new(),
         name => format!(" -c {name}"),
@@ -162,7 +171,7 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     Some(fsm::LastExit {
         code: exit.exit_code,
         reason: exit.reason.unwrap_or_default(),
-        log: last_error(exit.message.as_deref().unwrap_or_default()),
+        log: excerpt(exit.message.as_deref().unwrap_or_default()),
         command: format!(
             "kubectl logs -n {} {}{which} -p",
             pod.namespace().unwrap_or_default(),

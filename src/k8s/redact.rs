@@ -16,6 +16,15 @@ const ROUTINE: [&str; 4] = ["TRACE", "DEBUG", "INFO", "WARN"];
 /// Returns the last error in a log, with its continuation lines. A killed program logs no error,
 /// and its routine lines would explain nothing.
 pub(crate) fn last_error(log: &str) -> String {
+    last_error_within(log, MAX_LOG)
+}
+
+/// Like [`last_error`], with room for the cause and the remedy that `rivven-backup` reports.
+pub(crate) fn last_error_of_job(log: &str) -> String {
+    last_error_within(log, MAX_MESSAGE)
+}
+
+fn last_error_within(log: &str, limit: usize) -> String {
     let lines: Vec<String> = log
         .lines()
         .map(plain)
@@ -35,10 +44,10 @@ pub(crate) fn last_error(log: &str) -> String {
         .map(String::as_str)
         .collect();
     let clean = redact(&words.join(" | "), &[]);
-    if clean.chars().count() <= MAX_LOG {
+    if clean.chars().count() <= limit {
         return clean;
     }
-    let cut: String = clean.chars().take(MAX_LOG).collect();
+    let cut: String = clean.chars().take(limit).collect();
     // Cut between words, because half a secret could not be recognised as one.
     let whole = cut
         .rsplit_once([' ', ',', '"'])

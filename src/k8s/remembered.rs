@@ -9,11 +9,19 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::names::{CANARY, FINALIZER, REMEMBERED};
+use crate::names::{
+    CANARY, FINALIZER, LAST_REHEARSAL, REBUILD_STATE, RECORDS_LOST, REMEMBERED, RESTORED,
+};
 
 /// New annotations go here, because the length of [`REMEMBERED`] is part of its public type.
 fn keys() -> impl Iterator<Item = &'static str> {
-    REMEMBERED.into_iter().chain([CANARY])
+    REMEMBERED.into_iter().chain([
+        CANARY,
+        LAST_REHEARSAL,
+        REBUILD_STATE,
+        RECORDS_LOST,
+        RESTORED,
+    ])
 }
 
 /// Returns the annotations that are copied to the status.

@@ -172,6 +172,10 @@ const fn cluster(name: &'static str, help: &'static str) -> Description {
     describe(name, "gauge", &["namespace", "name"], help)
 }
 
+pub(super) const BACKUP_BEHIND: Description = cluster(
+    "rivven_backup_behind_seconds",
+    "Seconds since a continuous backup was last known to have saved every record",
+);
 /// Per-backup metrics. The values are those of the last successful run.
 pub(super) const BACKUPS: [Description; 4] = [
     cluster(
@@ -227,6 +231,7 @@ pub const METRICS: &[Description] = &[
     BACKUPS[1],
     BACKUPS[2],
     BACKUPS[3],
+    BACKUP_BEHIND,
 ];
 
 /// Every metric as a table in Markdown.

@@ -19,8 +19,8 @@ use rivven_fsm::{Decision, IllegalTransition, Kind, Phase};
 
 use super::clusters::{ClusterFacts, Clusters};
 use super::descriptions::{
-    BACKUPS, BUILD, CALL_DURATION, CALLS, DURATION, ERRORS, ILLEGAL, LEADER, RECONCILES, STEPS,
-    TRANSITIONS, UNREADABLE,
+    BACKUP_BEHIND, BACKUPS, BUILD, CALL_DURATION, CALLS, DURATION, ERRORS, ILLEGAL, LEADER,
+    RECONCILES, STEPS, TRANSITIONS, UNREADABLE,
 };
 use super::objects::Objects;
 use super::topics::{TopicFacts, Topics};
@@ -135,6 +135,7 @@ struct Series {
     leader: Gauge,
     unreadable: Gauges,
     backups: [Gauges; 4],
+    backup_behind: Gauges,
     objects: Arc<Objects>,
     topics: Arc<Topics>,
     clusters: Arc<Clusters>,
@@ -156,6 +157,7 @@ impl Metrics {
             leader: Gauge::default(),
             unreadable: Gauges::default(),
             backups: Default::default(),
+            backup_behind: Gauges::default(),
             objects: Arc::default(),
             topics: Arc::default(),
             clusters: Arc::default(),
@@ -165,6 +167,11 @@ impl Metrics {
         for (metric, family) in BACKUPS.iter().zip(&series.backups) {
             registry.register(metric.name, metric.help, family.clone());
         }
+        registry.register(
+            BACKUP_BEHIND.name,
+            BACKUP_BEHIND.help,
+            series.backup_behind.clone(),
+        );
         let build = Info::new([("version", version.to_owned())]);
         registry.register(BUILD.name.trim_end_matches("_info"), BUILD.help, build);
         registry.register_collector(Box::new(series.objects.clone()));
@@ -212,6 +219,7 @@ impl Metrics {
             self.series.clusters.remove(namespace, name);
         }
         if kind == Kind::Backup {
+            self.backup_behind(namespace, name, None);
             for family in &self.series.backups {
                 family.remove(&object(namespace, name));
             }
@@ -226,6 +234,18 @@ impl Metrics {
             family
                 .get_or_create(&object(namespace, name))
                 .set(i64::try_from(value).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// Records how far a continuous backup is behind. `None`: it is not supposed to run.
+    pub(crate) fn backup_behind(&self, namespace: &str, name: &str, behind: Option<Duration>) {
+        let (family, labels) = (&self.series.backup_behind, object(namespace, name));
+        if let Some(behind) = behind {
+            family
+                .get_or_create(&labels)
+                .set(behind.as_secs().cast_signed());
+        } else {
+            family.remove(&labels);
         }
     }
 

@@ -23,7 +23,7 @@ use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
-use crate::shared::canary;
+use crate::shared::{canary, cluster_client};
 
 /// The observed state of a restore, and the Job that its steps write.
 pub struct RestoreView {
@@ -65,6 +65,7 @@ pub(crate) async fn observe_restore(
                 &observer.settings,
                 namespace,
                 &spec.cluster_ref.name,
+                &spec.scheduling,
             ),
         },
         cluster: canary::resolve_cluster_despite(
@@ -94,7 +95,14 @@ pub(crate) async fn observe_restore(
         .backup_image
         .as_deref()
         .unwrap_or_default();
-    let desired = render::job([namespace, name, uid], spec, image);
+    let mut desired = render::job([namespace, name, uid], spec, image);
+    cluster_client::add_to_pod(
+        observer,
+        (namespace, &spec.cluster_ref.name),
+        &spec.scheduling,
+        &spec.source,
+        &mut desired["spec"]["template"]["spec"],
+    );
     let live = observer
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))

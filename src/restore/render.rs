@@ -13,7 +13,10 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
     let fields = json!([
         spec.cluster_ref.name,
         spec.source,
-        spec.point,
+        // In the place of the point, so that restores without it keep their fingerprint.
+        spec.until
+            .as_ref()
+            .map_or(json!(spec.point), |until| json!({ "until": until })),
         spec.topics,
         spec.rename,
         spec.dry_run,
@@ -39,6 +42,7 @@ pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &
     let mut options = vec![
         ("--source", Some(archive_job::location(&spec.source))),
         ("--point", spec.point.clone()),
+        ("--until", spec.until.clone()),
         ("--target", Some(format!("{target}:{}", names::CLIENT_PORT))),
         ("--result", Some(RESULT.to_owned())),
     ];

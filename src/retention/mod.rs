@@ -23,6 +23,7 @@ use self::observe::{
 };
 use crate::api::RivvenCluster;
 use crate::k8s::write::error::StepError;
+use crate::names;
 use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary;
 
@@ -77,7 +78,11 @@ async fn enforce(
 ) -> Result<(), StepError> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
     let (listed, broker_time) = topics_and_time(&ctx.observer.brokers, target).await?;
-    for shortened in schedule.begin(&target.rules, listed, now, broker_time) {
+    let shortened = schedule.begin(&target.rules, listed, now, broker_time);
+    for shortened in shortened
+        .into_iter()
+        .filter(|_| !awaits_confirmation(cluster))
+    {
         let (reason, message) = shortened.announcement(grace);
         ctx.executor
             .warning_event(cluster, "DeleteExpired", reason, message)
@@ -155,6 +160,10 @@ async fn delete(
     let Some(Expired { topic, offsets }) = expired else {
         return Ok(());
     };
+    if awaits_confirmation(cluster) {
+        schedule.forget(&topic);
+        return count_kept(ctx, cluster, target, topic, &offsets).await;
+    }
     let deleted = async {
         // Closes the race with a disk that has just filled: after a deletion the broker would
         // accept records again, and lose them at its next start.
@@ -176,5 +185,34 @@ async fn delete(
         return Err(error);
     }
     info!(broker = target.address.pod, topic, before = ?offsets, "expired records deleted");
+    Ok(())
+}
+
+/// Restored records may be older than their retention, and may be what the restore was for.
+fn awaits_confirmation(cluster: &RivvenCluster) -> bool {
+    cluster.annotations().contains_key(names::RESTORED)
+}
+
+/// Remembers for the cluster's status how many records of a topic would be deleted.
+async fn count_kept(
+    ctx: &Context,
+    cluster: &RivvenCluster,
+    target: &RetentionTarget,
+    topic: String,
+    offsets: &[(u32, u64)],
+) -> Result<(), StepError> {
+    let logs = partition_logs(&ctx.observer.brokers, target, &[topic.clone()].into()).await?;
+    let expired = |(partition, before): &(u32, u64)| {
+        Some(before.saturating_sub(logs.get(&topic)?.get(*partition as usize)?.first))
+    };
+    let records = offsets
+        .iter()
+        .filter_map(expired)
+        .fold(0, u64::saturating_add);
+    ctx.observer
+        .memory
+        .update(&cluster.uid().unwrap_or_default(), |state| {
+            state.kept_records.insert(topic, records)
+        });
     Ok(())
 }

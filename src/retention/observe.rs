@@ -21,6 +21,7 @@ use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, rete
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{serves, unreadable_scopes};
+use crate::shared::rebuild;
 use crate::shared::topic_owner::manages_topic;
 
 /// The limit of concurrent partition requests on one connection. The broker handles them serially.
@@ -46,7 +47,10 @@ pub(crate) async fn retention_target(
     let (namespace, name) = (cluster.namespace()?, cluster.name_any());
     let uid = cluster.uid()?;
     let status = cluster.status.as_ref().filter(|status| serves(status))?;
-    if cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
+    if cluster.spec.paused
+        || rebuild::has_open_loss(cluster)
+        || cluster.metadata.deletion_timestamp.is_some()
+    {
         return None;
     }
     let versions = status.version.as_deref().unwrap_or_default().split(',');

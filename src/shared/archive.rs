@@ -7,6 +7,7 @@ use rivven_fsm::cluster::Prerequisite;
 use rivven_fsm::warning::Warning;
 
 use crate::api::backup::Destination;
+use crate::api::pods::Scheduling;
 use crate::api::{InheritedMetadata, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -21,14 +22,19 @@ pub(crate) fn archive_unsupported(
     settings: &Settings,
     namespace: &str,
     cluster: &str,
+    own: &Scheduling,
 ) -> Vec<String> {
-    let mut reasons = Vec::new();
+    let mut reasons = Vec::from_iter(
+        settings
+            .allowed
+            .refused_priority(own.priority_class_name.as_deref()),
+    );
     if settings.backup_image.is_none() {
         reasons.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
-    let is_secured = |of: &RivvenCluster| of.spec.tls.enabled || of.spec.auth.enabled;
+    let is_secured = |of: &RivvenCluster| of.spec.users().is_some();
     if caches.is_cluster(namespace, cluster, is_secured) {
-        reasons.push("clusterRef: the brokers ask for TLS or a login (tls.enabled, auth.enabled), and backups and restores have neither; refer to a cluster that asks for none".to_owned());
+        reasons.push("clusterRef: the brokers ask for a login (auth.mechanism: scram), which backups and restores do not support; refer to a cluster that asks for none".to_owned());
     }
     reasons
 }

@@ -4,6 +4,8 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use serde_json::{Value, json};
 
 use crate::api::backup::{Destination, TopicChoice};
+use crate::k8s::metadata;
+use crate::k8s::pod_spec::{mount, push};
 use crate::names;
 
 /// The mount path of an archive's claim.
@@ -12,6 +14,9 @@ const ARCHIVES: &str = "/archives";
 pub(crate) const RESULT: &str = "/dev/termination-log";
 /// The `backoffLimit` of a Job. Each attempt resumes where the previous one ended.
 const RETRIES: u32 = 6;
+/// The exit codes for another cluster's archive and for an unconfirmed loss. A retry cannot help.
+const NEEDS_PERSON: [u8; 2] = [3, 4];
+const SECRET_DIR: &str = "/etc/rivven-store";
 
 /// The parameters of a Job.
 pub(crate) struct Run<'a> {
@@ -31,6 +36,18 @@ pub(crate) struct Run<'a> {
 impl Run<'_> {
     /// Returns the spec of the Job, whose pods have this metadata.
     pub(crate) fn job_spec(&self, metadata: &Value) -> Value {
+        json!({
+            "backoffLimit": RETRIES,
+            "podFailurePolicy": { "rules": [
+                // A drain does not count as a failure.
+                { "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] },
+                { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": NEEDS_PERSON } },
+            ] },
+            "template": { "metadata": metadata, "spec": self.pod() },
+        })
+    }
+
+    pub(crate) fn pod(&self) -> Value {
         let mut pod = json!({
             // A failed pod is kept, with its termination message.
             "restartPolicy": "Never",
@@ -47,14 +64,20 @@ impl Run<'_> {
             let volume = json!({ "claimName": claim });
             pod["volumes"] = json!([{ "name": "archives", "persistentVolumeClaim": volume }]);
         }
-        json!({
-            "backoffLimit": RETRIES,
-            // A drain does not count as a failure.
-            "podFailurePolicy": {
-                "rules": [{ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] }],
-            },
-            "template": { "metadata": metadata, "spec": pod },
-        })
+        if let Some(name) = &self.archive.secret_name {
+            // For what is needed as a file: a private CA, or Google's key.
+            let secret = json!({ "secretName": name, "defaultMode": 0o440 });
+            mount(
+                &mut pod,
+                SECRET_DIR,
+                json!({ "name": "store", "secret": secret }),
+            );
+            set_env(&mut pod, "RIVVEN_BACKUP_SECRET_DIR", SECRET_DIR);
+        }
+        if self.archive.use_metadata_server {
+            set_env(&mut pod, "RIVVEN_BACKUP_METADATA_LOGIN", "true");
+        }
+        pod
     }
 
     fn container(&self) -> Value {
@@ -112,4 +135,36 @@ pub(crate) fn topics(choice: &TopicChoice) -> [(&'static str, Option<String>); 2
         ("--topics", list(&choice.include)),
         ("--exclude", list(&choice.exclude)),
     ]
+}
+
+/// Sets a variable. Unlike an unknown flag, it does not keep an older image from running.
+pub(crate) fn set_env(pod: &mut Value, name: &str, value: &str) {
+    push(
+        &mut pod["containers"][0]["env"],
+        json!({ "name": name, "value": value.replace('$', "$$") }),
+    );
+}
+
+/// Identifies the location of an archive.
+pub(crate) fn archive_id(archive: &Destination) -> String {
+    metadata::hash(&[
+        archive.url.trim_end_matches('/').as_bytes(),
+        archive.claim_name.as_deref().unwrap_or_default().as_bytes(),
+    ])
+}
+
+/// Returns the value of the label [`names::ARCHIVE_CLAIM`].
+pub(crate) fn claim_label(archive: &Destination) -> Option<String> {
+    Some(metadata::hash(&[archive.claim_name.as_ref()?.as_bytes()]))
+}
+
+/// Prefers the node of a follower that uses the same claim, because most volumes attach to one node only.
+pub(crate) fn run_beside_follower(pod: &mut Value, archive: &Destination) {
+    if let Some(claim) = claim_label(archive) {
+        let term = json!({ "labelSelector": { "matchLabels": { names::ARCHIVE_CLAIM: claim } }, "topologyKey": "kubernetes.io/hostname" });
+        push(
+            &mut pod["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"],
+            json!({ "weight": 100, "podAffinityTerm": term }),
+        );
+    }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::brokers::{broker_address, broker_pod};
 use super::cluster_ref::resolve_cluster;
 use super::credentials::running_credentials;
+use super::rebuild;
 use crate::api::RivvenCluster;
 use crate::api::backup::LocalClusterRef;
 use crate::broker::CanaryTopic;
@@ -41,6 +42,7 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
 /// Returns whether the cluster has a data loss that no user has confirmed.
 pub(crate) fn are_records_gone(cluster: &RivvenCluster) -> bool {
     recorded(cluster).lost_at.is_some()
+        || rebuild::has_open_loss(cluster)
         || has_reason(cluster, &[Reason::RecordsGone, Reason::MembershipLost])
 }
 

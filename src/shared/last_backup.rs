@@ -1,11 +1,18 @@
 //! Reads the last success and the protected restore points from a backup's annotations.
 
+use std::sync::Arc;
+
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::backup::Success;
 use serde::{Deserialize, Serialize};
 
+use super::archive_job::archive_id;
 use crate::api::RivvenBackup;
+use crate::k8s::caches::Caches;
+use crate::k8s::jobs::{Attempt, outcome};
+use crate::k8s::pod;
 use crate::names;
 
 /// The most that a node's clock may be ahead of the operator's.
@@ -14,19 +21,68 @@ pub(crate) const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
 const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// The content of the annotation [`names::LAST_BACKUP`].
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct LastBackup {
     #[serde(flatten)]
     pub(crate) success: Success,
     /// The restore points with records that the broker has lost, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) protected: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) shortfalls: Shortfalls,
+    /// The uid of the RivvenBackup, and its archive. Earlier releases recorded neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) archive: Option<String>,
+}
+
+/// What a successful run could not do, and why.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Shortfalls {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) incomplete: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) not_pruned: Option<String>,
 }
 
 impl LastBackup {
+    pub(crate) fn new(backup: &RivvenBackup, success: Success) -> Self {
+        Self {
+            success,
+            protected: Vec::new(),
+            shortfalls: Shortfalls::default(),
+            backup: backup.uid(),
+            archive: Some(archive_id(&backup.spec.destination)),
+        }
+    }
+
+    /// Returns the last success of this object with its present archive.
     pub(crate) fn of(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
+        Self::of_any_archive(backup, now).filter(|last| {
+            last.archive
+                .as_ref()
+                .is_none_or(|archive| *archive == archive_id(&backup.spec.destination))
+        })
+    }
+
+    /// Ignores an annotation that was copied with a manifest.
+    pub(crate) fn of_any_archive(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
         let text = backup.annotations().get(names::LAST_BACKUP)?;
-        serde_json::from_str::<Self>(text).ok()?.checked(now)
+        let last = serde_json::from_str::<Self>(text).ok()?.checked(now)?;
+        let is_own = match &last.backup {
+            Some(_) => last.backup == backup.metadata.uid,
+            // A copy has no status, and is newer than its success.
+            None => {
+                backup
+                    .status
+                    .as_ref()
+                    .is_some_and(|status| status.last_success.is_some())
+                    || Some(last.success.at) >= backup.creation_timestamp().as_ref().map(pod::time)
+            }
+        };
+        is_own.then_some(last)
     }
 
     /// Returns the newest restore point from before the `loss`.
@@ -73,4 +129,18 @@ pub(crate) fn point_time(point: &str) -> Option<DateTime<Utc>> {
             .ok()?
             .and_utc(),
     )
+}
+
+/// Returns the pods of a continuous backup that have not ended.
+pub(crate) fn follower_pods(caches: &Caches, namespace: &str, backup: &str) -> Vec<Arc<Pod>> {
+    caches.pods.select(namespace, |pod| {
+        pod.labels()
+            .get(names::BACKUP)
+            .is_some_and(|name| name == backup)
+            && pod
+                .owner_references()
+                .iter()
+                .all(|owner| owner.kind != "Job")
+            && matches!(outcome(pod), Attempt::Running)
+    })
 }

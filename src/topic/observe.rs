@@ -19,7 +19,7 @@ use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{resolve_cluster, unreadable_scopes};
 use crate::shared::topic_owner::{older_duplicate, successor};
-use crate::shared::{acls, canary};
+use crate::shared::{acls, canary, rebuild};
 
 /// The observed state of a topic, and the data that its steps need.
 pub struct TopicView {
@@ -187,7 +187,19 @@ async fn describe_topic(
         .get(names::TOPIC_MADE_AT)
         .and_then(|at| at.parse().ok());
     let is_ours = mark.is_some_and(|mark| mark == cluster.uid);
-    let left_over = match created_at.filter(|_| is_ours && !replicates) {
+    // A rebuilt volume has only the records that were chosen for it, whatever their age.
+    let is_rebuilt = |since: &i64| {
+        observer.caches.is_cluster(
+            &address.namespace,
+            &topic.spec.cluster_ref.name,
+            |cluster| {
+                rebuild::recorded(cluster)
+                    .rebuilt_at
+                    .is_some_and(|at| at.timestamp_millis() > *since)
+            },
+        )
+    };
+    let left_over = match created_at.filter(|at| is_ours && !replicates && !is_rebuilt(at)) {
         Some(created_at) => {
             observer
                 .brokers

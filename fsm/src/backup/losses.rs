@@ -4,7 +4,7 @@ use super::observation::Observation;
 use super::step::Step;
 use crate::decision::{ConditionType, Decision};
 use crate::phase::{Kind, Phase};
-use crate::reason::Reason;
+use crate::reason::{Cause, Reason};
 
 /// Reports the `protected` restore points of the backup `namespace/name`. A backup that fails
 /// keeps its own reason.
@@ -22,6 +22,15 @@ pub fn report_losses(
     let message = format!(
         "the broker has lost records of restore point {points}, which is kept until you confirm the loss; restore what you need, then run: kubectl annotate rivvenbackup {name} -n {namespace} --overwrite rivven.io/confirm-loss={points}"
     );
+    degrade(decision, observed, Cause { reason, message })
+}
+
+/// Changes the phase, and keeps the steps.
+pub(super) fn degrade(
+    decision: Decision<Step>,
+    observed: &Observation,
+    Cause { reason, message }: Cause,
+) -> Decision<Step> {
     let mut degraded = Decision::toward(
         Kind::Backup,
         observed.recorded,

@@ -24,6 +24,8 @@ pub enum Object {
     Job,
     /// CronJob `rivven-backup-{name}`: the others, if there is a schedule.
     CronJob,
+    /// Deployment `rivven-backup-{name}`: the continuous backup.
+    Follower,
 }
 
 impl Object {
@@ -32,6 +34,7 @@ impl Object {
         match self {
             Self::Job => "Job",
             Self::CronJob => "CronJob",
+            Self::Follower => "Deployment",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::facts::rebuild::Stage;
 use super::facts::{
     Answer, Broker, Claim, Membership, Object, Observation, Operations, Partition, Partitions,
     PodResize, Presence, Resize, Restore, StatefulSet, Usage,
@@ -38,6 +39,10 @@ pub fn apply(seen: &mut Observation, operations: &mut Operations, step: &Step) {
         }
         Step::ResizePod { ordinal, .. } => {
             drop(operations.resizes.insert(*ordinal, PodResize::InProgress));
+        }
+        Step::RecordRebuild(stage) => {
+            operations.rebuild.stage = *stage;
+            operations.rebuild.requested &= stage.lacks_volume();
         }
         Step::CreateVolume => create_volume(seen),
         Step::ReleaseVolume { .. } => seen.restore = None,
@@ -110,6 +115,9 @@ pub fn members(seen: &Observation) -> (BTreeSet<u32>, BTreeSet<u32>) {
 
 fn apply_stateful_set(seen: &mut Observation, operations: &mut Operations) {
     set_presence(seen, Object::StatefulSet, Presence::Current);
+    if seen.stateful_set.is_none() {
+        operations.rebuild.creates_placeholders = operations.rebuild.stage != Stage::Off;
+    }
     let running = seen.brokers.iter().filter(|broker| broker.pod.is_some());
     let set = seen.stateful_set.get_or_insert_with(|| StatefulSet {
         uid: "new".to_owned(),

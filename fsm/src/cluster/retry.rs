@@ -12,3 +12,6 @@ pub const CERTIFICATE_ISSUED: Duration = Duration::from_secs(2);
 pub const CERTIFICATE_RENEWED: Duration = Duration::from_mins(1);
 /// While the API server or the storage refuses a larger volume.
 pub const EXPANSION: Duration = Duration::from_mins(1);
+
+/// While the pod of a backup stops, before a rebuild.
+pub const BACKUP_STOPPED: Duration = Duration::from_secs(2);

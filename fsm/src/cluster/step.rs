@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 
-use super::facts::{Move, Object, Restored, canary};
+use super::facts::{Move, Object, Restored, canary, rebuild};
 use crate::reason::Reason;
 
 /// A partition and the broker that is to lead it.
@@ -156,6 +156,8 @@ pub enum Step {
         ordinal: u32,
         uid: String,
     },
+    /// Records the stage of a rebuild on the cluster. A request is removed once there is a volume.
+    RecordRebuild(rebuild::Stage),
 }
 
 impl Step {
@@ -197,6 +199,7 @@ impl Step {
             Self::CreateCanary { .. } => "CreateCanary",
             Self::RecordCanary(_) => "RecordCanary",
             Self::ResizePod { .. } => "ResizePod",
+            Self::RecordRebuild(_) => "RecordRebuild",
         }
     }
 
@@ -238,6 +241,7 @@ impl Step {
             | Self::MarkFormed
             | Self::CreateCanary { .. }
             | Self::RecordCanary(_)
+            | Self::RecordRebuild(_)
             | Self::ResizePod { .. }
             | Self::ElectLeaders { .. }
             | Self::HaltRollout { .. }

@@ -82,6 +82,26 @@ impl Enforcement {
     }
 }
 
+/// Reports the expired `records` that are kept, because nobody has confirmed a restore yet.
+pub fn report_kept<S>(
+    decision: Decision<S>,
+    records: u64,
+    (namespace, name): (&str, &str),
+) -> Decision<S> {
+    if records == 0 {
+        return decision;
+    }
+    let message = format!(
+        "{records} records are past their retention, and are kept because the cluster was restored; to delete them: kubectl annotate rivvencluster {name} -n {namespace} rivven.io/restored-"
+    );
+    decision.with_condition(
+        ConditionType::RetentionEnforced,
+        false,
+        Reason::RestoredRecordsKept,
+        message,
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,7 @@ mod sizes;
 mod tail;
 
 pub use aged::{Aged, Dated, Millis, Question};
-pub use enforcement::Enforcement;
+pub use enforcement::{Enforcement, report_kept};
 pub use kept::{Config, Kept, NO_LIMIT, Owner, Rules, Scope, kept};
 pub use schedule::{Expired, Listed, Schedule};
 pub use shortened::Shortened;

@@ -4,6 +4,7 @@ mod admin;
 pub(crate) mod canary;
 mod races;
 mod resize;
+pub(super) mod restore;
 
 use chrono::SecondsFormat;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -11,7 +12,6 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PropagationPolicy};
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
-use rivven_fsm::cluster::canary::State;
 use rivven_fsm::cluster::{Object, Restored, quantity};
 use serde_json::{Value, json};
 
@@ -92,10 +92,7 @@ async fn run_step(
             uid,
             restored,
         } => {
-            // No backup has the canary topic.
-            if cluster.annotations().contains_key(names::CANARY) {
-                record_canary(executor, &mut cluster.clone(), &State::default()).await?;
-            }
+            restore::record_restore(executor, cluster, view, &restored.point).await?;
             let annotations = json!({ names::RESTORING: null });
             let patch = json!({ "metadata": { "uid": uid, "annotations": annotations } });
             patch_claim(claim, patch).await?;
@@ -121,6 +118,9 @@ async fn run_step(
             create_canary(executor, cluster, view, brokers, container).await
         }
         Step::RecordCanary(state) => record_canary(executor, &mut cluster.clone(), state).await,
+        Step::RecordRebuild(stage) => {
+            restore::record_rebuild(executor, &mut cluster.clone(), *stage).await
+        }
         Step::MarkFormed => {
             let annotations = json!({ names::FORMED: cluster.uid() });
             let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": annotations } });

@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::{Cause, cluster as fsm};
 
 use super::brokers::Reported;
@@ -110,6 +111,10 @@ pub(super) fn choose(
         in_force.as_ref().map_or(spec, |revision| &revision.spec),
         &reported.brokers,
     );
+    let storage_bytes = match stored.rebuild {
+        Stage::Rebuilding { bytes, .. } => storage_bytes.max(bytes),
+        _ => storage_bytes,
+    };
     let certificate = other.unwrap_or(certificate);
     Chosen {
         admission,

@@ -11,6 +11,7 @@ use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::memory::Memory;
+use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::brokers::broker_pod;
@@ -79,4 +80,33 @@ pub(crate) async fn connection_limit(
         .config
         .max_connections_per_ip;
     (connections >= limit.into()).then(|| format!("the broker has {limit} or more connections, and refuses more than config.maxConnectionsPerIp ({limit}) from one address"))
+}
+
+pub(crate) fn kept_records(memory: &Memory, cluster: &RivvenCluster) -> u64 {
+    let uid = cluster
+        .uid()
+        .filter(|_| cluster.annotations().contains_key(names::RESTORED));
+    uid.and_then(|uid| {
+        memory.get(&uid, |state| {
+            state
+                .kept_records
+                .values()
+                .copied()
+                .reduce(u64::saturating_add)
+        })
+    })
+    .unwrap_or(0)
+}
+
+/// Returns what the rebuilds since the last acknowledgement could not restore, the newest first.
+pub(crate) fn losses(cluster: &RivvenCluster) -> Vec<String> {
+    let text = cluster
+        .annotations()
+        .get(names::RECORDS_LOST)
+        .map_or("", String::as_str);
+    // Users can write the annotation, and a condition's message has at most 32 KiB.
+    text[..text.floor_char_boundary(24 << 10)]
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::{Value, json};
 
@@ -202,7 +203,9 @@ fn operator_namespace(observer: &Observer, cluster: ObjectKey<'_>) -> Option<Arc
 fn carry_over(stored: &Stored<'_>, storage_bytes: u64) -> Option<Value> {
     match (stored.own_set(), &stored.stateful_set) {
         (Some(live), Some(set)) if !set.deleting => {
-            (set.claim_bytes != storage_bytes).then(|| json!(merge::carry_over(live).to_string()))
+            let is_replaced = set.claim_bytes != storage_bytes
+                || stored.creates_placeholders() != (stored.rebuild != Stage::Off);
+            is_replaced.then(|| json!(merge::carry_over(live).to_string()))
         }
         _ => stored.carry_over.clone(),
     }
@@ -230,6 +233,9 @@ fn adjust(
     if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
         let claim = &mut set["spec"]["volumeClaimTemplates"][0]["spec"];
         claim["resources"]["requests"]["storage"] = json!(fsm::quantity(storage_bytes));
+    }
+    if stored.rebuild != Stage::Off {
+        set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] = json!(NO_VOLUME);
     }
     // The operator was downgraded and cannot render this generation of the template.
     if let Some(live) = stored

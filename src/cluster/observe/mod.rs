@@ -30,6 +30,7 @@ pub(crate) mod live;
 mod monitor;
 mod objects;
 mod proxy;
+mod rebuild;
 mod references;
 pub(super) mod resize;
 mod restore;
@@ -81,6 +82,8 @@ pub struct ClusterView {
     pub members: Vec<(Member, BrokerAddress)>,
     /// The desired volume claim to restore a backup to.
     pub volume: Option<Value>,
+    /// What a completed rebuild could not restore.
+    pub lost: Option<String>,
     /// The token of the brokers' admin API.
     pub token: Option<Token>,
     /// The operator's broker login, to be stored with the token.
@@ -126,10 +129,13 @@ pub async fn observe_cluster(
         &mut desired,
         &mut compared,
     );
+    let (rebuild, rebuild_from) =
+        rebuild::observe(&observer.caches, &stored, chosen.spec(&stored), now);
     let restoring = observe_restore_job(
         observer,
         &stored,
         &chosen,
+        rebuild_from.as_ref(),
         &input,
         &mut desired,
         &mut compared,
@@ -145,7 +151,8 @@ pub async fn observe_cluster(
     )
     .await;
     proxy::add_fault(&observer.caches, stored.key, &mut reported.brokers, now);
-    let operations = observe_operations(observer, &stored, &desired, &mut reported.brokers);
+    let mut operations = observe_operations(observer, &stored, &desired, &mut reported.brokers);
+    operations.rebuild = rebuild;
     Ok(build_view(
         observer,
         stored,
@@ -294,6 +301,7 @@ fn build_view(
         desired: desired.objects,
         live: compared.live,
         volume: restoring.volume,
+        lost: restoring.lost,
         token: compared.token,
         login: compared.login,
         closed,

@@ -1,12 +1,14 @@
-//! Observes the restore of a backup to the volume of a new cluster.
+//! Observes the restore of a backup to a new volume: for `restoreFrom`, or for a rebuild.
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, PersistentVolumeClaim};
+use chrono::{DateTime, SecondsFormat, Utc};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{self as fsm, Object, Presence};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::admission::Chosen;
 use super::desired::Desired;
@@ -14,13 +16,17 @@ use super::live::{cached_object, live_object};
 use super::objects::Compared;
 use super::stored::Stored;
 use crate::api::backup::RestoreFrom;
+use crate::api::quantity::bytes;
 use crate::cluster::render;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
 use crate::k8s::pod;
+use crate::k8s::pod_spec::push;
+use crate::k8s::redact::sanitize;
 use crate::names;
 use crate::observer::{Observer, Settings};
+use crate::shared::archive_job::set_env;
 
 /// The termination message that `rivven-backup restore --result` writes.
 #[derive(Default, Deserialize)]
@@ -28,6 +34,18 @@ use crate::observer::{Observer, Settings};
 struct JobResult {
     point: String,
     records: u64,
+    until: Option<DateTime<Utc>>,
+    lost: Vec<LostOffsets>,
+    /// The number of partitions that did not fit into the message.
+    more: u64,
+}
+
+#[derive(Deserialize)]
+struct LostOffsets {
+    topic: String,
+    partition: u32,
+    from: u64,
+    to: u64,
 }
 
 /// The progress of the restore, and the volume claim to create.
@@ -35,6 +53,8 @@ struct JobResult {
 pub(super) struct Restoring {
     pub(super) restore: Option<fsm::Restore>,
     pub(super) volume: Option<Value>,
+    /// What a completed rebuild could not restore.
+    pub(super) lost: Option<String>,
 }
 
 /// Observes the restore while no StatefulSet exists, and adds its Job to the desired objects.
@@ -42,15 +62,26 @@ pub(super) async fn observe_restore_job(
     observer: &Observer,
     stored: &Stored<'_>,
     chosen: &Chosen,
+    rebuild_from: Option<&RestoreFrom>,
     input: &render::Input<'_>,
     desired: &mut Desired,
     compared: &mut Compared,
 ) -> Result<Restoring, ObserveError> {
     let key = stored.key;
-    if stored.stateful_set.is_some() || !stored.has_finalizer() {
+    let name = names::claim(key.name, 0);
+    let cached = observer.caches.claims.get(key.namespace, &name);
+    let is_lost = stored.rebuild != Stage::Off
+        && cached
+            .as_ref()
+            .is_some_and(|claim| claim.metadata.deletion_timestamp.is_some());
+    if (stored.stateful_set.is_some() && !is_lost) || !stored.has_finalizer() {
         return Ok(Restoring::default());
     }
-    let Some(set) = desired.objects.get(&Object::StatefulSet) else {
+    let Some(set) = desired
+        .objects
+        .get(&Object::StatefulSet)
+        .filter(|_| !is_lost)
+    else {
         // The Job keeps its volume in use, which would also block the cluster's deletion.
         if let Some(job) = cached_object(&observer.caches, key, Object::RestoreJob) {
             let presence = compare_job(None, Some(&job), key.uid);
@@ -58,8 +89,7 @@ pub(super) async fn observe_restore_job(
         }
         return Ok(Restoring::default());
     };
-    let name = names::claim(key.name, 0);
-    let claim = match observer.caches.claims.get(key.namespace, &name) {
+    let claim = match cached {
         Some(cached) => Some(cached.as_ref().clone()),
         None => {
             observer
@@ -68,7 +98,11 @@ pub(super) async fn observe_restore_job(
                 .await?
         }
     };
-    let from = chosen.spec(stored).restore_from.as_ref();
+    let from = match stored.rebuild {
+        Stage::Off => chosen.spec(stored).restore_from.as_ref(),
+        Stage::Rebuilding { .. } => rebuild_from,
+        Stage::Protected | Stage::Lost { .. } => None,
+    };
     let hash = from.map(|from| render::restore::fingerprint(from, set));
     let recorded = claim
         .as_ref()
@@ -90,17 +124,33 @@ pub(super) async fn observe_restore_job(
         ..*input
     };
     let is_writing = matches!(restore, fsm::Restore::Writing { .. });
-    let job = from
+    let mut job = from
         .zip(claim.as_ref().filter(|_| is_writing))
         .map(|(from, claim)| restore_job(&observer.settings, &input, from, set, claim));
-    let volume = hash.map(|hash| render::restore::volume(&input, set, &hash));
+    let mut volume = hash.map(|hash| render::restore::volume(&input, set, &hash));
+    if let (Stage::Rebuilding { .. }, Some(job)) = (stored.rebuild, &mut job) {
+        let pod = &mut job["spec"]["template"]["spec"];
+        push(&mut pod["containers"][0]["args"], json!("--rebuild"));
+        set_env(pod, "RIVVEN_BACKUP_CLUSTER_UID", key.uid);
+    }
+    if let Some(volume) = volume
+        .as_mut()
+        .filter(|_| bytes(&input.spec.storage.size) < Some(chosen.storage_bytes))
+    {
+        volume["metadata"]["annotations"][names::GROWS_TO] =
+            json!(chosen.storage_bytes.to_string());
+    }
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
-    let restore = match (&presence, &live) {
+    let (restore, result) = match (&presence, &live) {
         (Some(Presence::Current), Some(live)) => {
             restore_progress(&observer.caches, key.namespace, live)
         }
-        _ => restore,
+        _ => (restore, None),
+    };
+    let lost = match stored.rebuild {
+        Stage::Rebuilding { since, .. } => result.map(|result| result.describe_loss(since)),
+        _ => None,
     };
     compared.add(Object::RestoreJob, presence.map(|is| (is, live)));
     desired
@@ -109,6 +159,7 @@ pub(super) async fn observe_restore_job(
     Ok(Restoring {
         restore: Some(restore),
         volume,
+        lost,
     })
 }
 
@@ -126,28 +177,69 @@ fn restore_job(
     render::restore::job(input, from, set, &uid, image.unwrap_or_default())
 }
 
-fn restore_progress(caches: &Caches, namespace: &str, job: &Value) -> fsm::Restore {
+fn restore_progress(
+    caches: &Caches,
+    namespace: &str,
+    job: &Value,
+) -> (fsm::Restore, Option<JobResult>) {
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
     let (mut done, mut failed, mut running) = (None, None, None);
     for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
-            Attempt::Succeeded(end) => done = Some(restored(Some(end))),
+            Attempt::Succeeded(end) => {
+                done = Some(
+                    serde_json::from_str(end.message.as_deref().unwrap_or_default())
+                        .unwrap_or_default(),
+                );
+            }
             Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),
             Attempt::Running => running = Some(Box::new(pod::facts(&attempt))),
             Attempt::Disrupted => {}
         }
     }
     // Somebody may have deleted its pod.
-    let done = done.or_else(|| is_complete(job).then(|| restored(None)));
-    fsm::Restore::Writing {
-        done,
-        failed,
-        running,
-    }
+    let result = done.or_else(|| is_complete(job).then(JobResult::default));
+    let done = result.as_ref().map(|result| fsm::Restored {
+        point: result.point.clone(),
+        records: result.records,
+    });
+    (
+        fsm::Restore::Writing {
+            done,
+            failed,
+            running,
+        },
+        result,
+    )
 }
 
-fn restored(end: Option<&ContainerStateTerminated>) -> fsm::Restored {
-    let result = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
-    let JobResult { point, records } = result.unwrap_or_default();
-    fsm::Restored { point, records }
+impl JobResult {
+    /// Nobody knows how many records the lost volume had, so these are upper bounds.
+    fn describe_loss(&self, noticed: DateTime<Utc>) -> String {
+        let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
+        let saved = self
+            .until
+            .map_or_else(|| "the last backup".to_owned(), time);
+        let offsets = |lost: &LostOffsets| {
+            format!(
+                "{}/{} from offset {} (continues at {})",
+                sanitize(&lost.topic, &[]),
+                lost.partition,
+                lost.from,
+                lost.to
+            )
+        };
+        let mut parts = vec![format!(
+            "any records that were published between {saved} and {} are missing",
+            time(noticed)
+        )];
+        parts.extend(self.lost.iter().map(offsets));
+        parts.extend((self.more > 0).then(|| {
+            format!(
+                "and {} more partitions, which the log of the Job lists",
+                self.more
+            )
+        }));
+        parts.join(", ")
+    }
 }

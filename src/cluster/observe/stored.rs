@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::{Value, json};
 
@@ -22,7 +23,7 @@ use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
-use crate::shared::canary;
+use crate::shared::{canary, rebuild};
 
 pub(super) struct Stored<'a> {
     pub(super) cluster: &'a RivvenCluster,
@@ -47,6 +48,7 @@ pub(super) struct Stored<'a> {
     pub(super) is_first_pod: bool,
     /// The requested storage class is the one that the volumes have.
     pub(super) keeps_storage_class: bool,
+    pub(super) rebuild: Stage,
 }
 
 pub(super) async fn read_stored<'a>(
@@ -64,8 +66,9 @@ pub(super) async fn read_stored<'a>(
     let map = cached_object(&observer.caches, key, Object::ConfigMap);
     let own_map = map.as_ref().filter(|map| !is_foreign(map, key.uid));
     let is_new = !has_finalizer(cluster) && own.is_none() && own_map.is_none();
+    let rebuild = rebuild::recorded(cluster).stage;
     let history = own.map_or_else(
-        || history_from_config_map(&observer.caches, key, map.as_ref()),
+        || history_from_config_map(&observer.caches, key, map.as_ref(), rebuild),
         History::of,
     );
     let recorded = cluster.annotations().get(names::MOVES);
@@ -75,6 +78,12 @@ pub(super) async fn read_stored<'a>(
     } else {
         Vec::new()
     };
+    if cluster.spec.storage.rebuild.is_some()
+        && (capabilities::without_restore(cluster.spec.release()).is_some()
+            || requested.capabilities().clustering)
+    {
+        unsupported.push("storage.rebuild: volumes can be written only for a single broker of Rivven 0.0.22; remove the field".to_owned());
+    }
     if requested.has_proxy() {
         let running = history
             .accepted
@@ -95,6 +104,7 @@ pub(super) async fn read_stored<'a>(
         key,
         stateful_set,
         requested,
+        rebuild,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod: history.proven.is_none()
             && is_first_pod(&observer.caches, cluster).unwrap_or(false),
@@ -184,12 +194,17 @@ async fn read_stateful_set(
 
 /// Returns the ConfigMap's copy of the history, for when the StatefulSet is being replaced. If no
 /// volume is known to belong to the cluster, no broker ever ran and the history is empty.
-fn history_from_config_map(caches: &Caches, key: ObjectKey<'_>, map: Option<&Value>) -> History {
+fn history_from_config_map(
+    caches: &Caches,
+    key: ObjectKey<'_>,
+    map: Option<&Value>,
+    rebuild: Stage,
+) -> History {
     let claims = caches
         .claims
         .select(key.namespace, |claim| pod::claim(claim, key.uid).ours);
     match map.filter(|map| !is_foreign(map, key.uid)) {
-        Some(map) if !claims.is_empty() => History::of(map),
+        Some(map) if !claims.is_empty() || rebuild != Stage::Off => History::of(map),
         _ => History::default(),
     }
 }
@@ -216,6 +231,12 @@ impl Stored<'_> {
             .into_iter()
             .flatten()
             .map(|revision| &revision.spec)
+    }
+
+    pub(super) fn creates_placeholders(&self) -> bool {
+        self.own_set().is_some_and(|set| {
+            set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] == NO_VOLUME
+        })
     }
 
     pub(super) fn has_finalizer(&self) -> bool {

@@ -63,7 +63,12 @@ async fn find_claims(
     brokers: &mut [fsm::Broker],
     replicas: u32,
 ) -> Result<(), ObserveError> {
-    let started = stored.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    // A claim that a person has rescued may lack the labels, and must not count as lost.
+    let started = stored
+        .stateful_set
+        .as_ref()
+        .filter(|_| stored.rebuild == fsm::rebuild::Stage::Off)
+        .map_or(0, |set| set.replicas);
     let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
     for broker in brokers
         .iter_mut()

@@ -32,13 +32,28 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
     for (key, value) in annotations.into_iter().flatten() {
         metadata["annotations"][key] = value.clone();
     }
-    json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template["spec"] })
+    let mut spec = template["spec"].clone();
+    if let Some(spec) = spec.as_object_mut() {
+        // It would make the claim a placeholder.
+        spec.remove("volumeName");
+    }
+    json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec })
 }
 
 /// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the
 /// broker, because many volumes are bound to the node or zone that first used them.
 pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
-    let owner = input.owner();
+    let mut inherited = input.spec.inherited_metadata.clone();
+    inherited
+        .labels
+        .extend(from.inherited_metadata.labels.clone());
+    inherited
+        .annotations
+        .extend(from.inherited_metadata.annotations.clone());
+    let owner = metadata::Owner {
+        inherited: &inherited,
+        ..input.owner()
+    };
     let labels = names::restore_labels(input.name);
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
     metadata["annotations"][names::SOURCE] = json!(metadata::hash(&[
@@ -50,6 +65,7 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
     let mut options = vec![
         ("--source", Some(archive_job::location(&from.source))),
         ("--point", from.point.clone()),
+        ("--until", from.until.clone()),
         ("--volume", Some(pod::DATA_DIR.to_owned())),
         (
             "--broker-version",
@@ -68,7 +84,7 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
         command: "restore",
         options,
     };
-    let pods = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
+    let pods = metadata::of_job_pods(&inherited, &labels);
     let mut spec = run.job_spec(&pods);
     spec["ttlSecondsAfterFinished"] = json!(TTL_SECONDS);
     let pod = &mut spec["template"]["spec"];
@@ -83,6 +99,7 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
             pod[field] = value.clone();
         }
     }
+    archive_job::run_beside_follower(pod, &from.source);
     push(
         &mut pod["volumes"],
         json!({ "name": "data", "persistentVolumeClaim": { "claimName": names::claim(input.name, 0) } }),

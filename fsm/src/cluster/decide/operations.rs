@@ -1,12 +1,13 @@
-//! The precedence between the spec and other operations: a stop comes first, and a resize last.
+//! The precedence between the spec and other operations: a stop, a rebuild, the spec, a resize.
 
 use chrono::{DateTime, Utc};
 
 use super::conditions::{self, decision_for_phase};
 use super::spec;
 use crate::cluster::deleted_claims::records_at_risk;
+use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
-use crate::cluster::plan::{Plan, objects, resize};
+use crate::cluster::plan::{Plan, objects, rebuild, resize};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
@@ -31,6 +32,9 @@ pub fn decide_next(
         && let Some(stopped) = stop(observed)
     {
         return stopped;
+    }
+    if let Some(rebuilding) = rebuild(observed, operations, &decision) {
+        return rebuilding;
     }
     if observed.paused {
         return paused(observed, &decision, now).unwrap_or(decision);
@@ -103,6 +107,39 @@ fn stop(observed: &Observation) -> Option<Decision<Step>> {
         decision.requeue = None;
     }
     Some(decision)
+}
+
+fn rebuild(
+    observed: &Observation,
+    operations: &Operations,
+    by_spec: &Decision<Step>,
+) -> Option<Decision<Step>> {
+    let rebuild = &operations.rebuild;
+    if !observed.finalizer
+        || (*rebuild == Rebuild::default() && !observed.claims().any(is_placeholder))
+    {
+        return None;
+    }
+    let plan = match rebuild::plan(observed, rebuild) {
+        Plan::Done => Plan::Done,
+        _ if observed.paused => Plan::wait(
+            Reason::VolumeLost,
+            "the volume claim of broker 0 is gone, and nothing is rebuilt while reconciliation is paused",
+            None,
+        ),
+        plan => plan,
+    };
+    let decision = follow(observed, Phase::Degraded, plan);
+    let Some(step) = rebuild::protect(observed, rebuild).filter(|_| !observed.paused) else {
+        return decision;
+    };
+    let mut decision = decision.unwrap_or_else(|| by_spec.clone());
+    if decision.reason == Reason::AsWanted {
+        (decision.reason, decision.message) =
+            (Reason::Applying, "applying storage.rebuild".to_owned());
+    }
+    decision.steps = vec![step];
+    Some(conditions::progressing(decision))
 }
 
 /// A paused cluster is Ready if its brokers are, whatever changes are held back.

@@ -115,6 +115,9 @@ fn advice(
             "to confirm the loss and form an empty cluster: kubectl annotate rivvencluster {cluster} rivven.io/formed-; {}",
             how_to_restore(canary)
         ),
+        Reason::VolumeLost if !observed.paused => {
+            format!("to rebuild it now: kubectl rivven rebuild {cluster}")
+        }
         Reason::PodCannotStart => format!(
             "see: kubectl describe pods -n {} -l rivven.io/cluster={}",
             canary.namespace, canary.name

@@ -6,6 +6,9 @@ use super::diagnosis::pod_fault;
 use super::pod::{Container, Pod};
 use crate::reason::{Cause, Reason};
 
+/// The exit code of `rivven-backup` for the archive of another cluster.
+const FOREIGN_ARCHIVE: i32 = 3;
+
 /// What is wrong with the attempt that ended last, or with the one that is under way. `what` the Job
 /// does goes into the message, with the reason of its failure.
 pub fn trouble(
@@ -40,6 +43,11 @@ fn failure((what, reason): (&str, Reason), pod: &Pod) -> Cause {
     let words = match exit.log.as_str() {
         "" => format!("it ended with code {} ({})", exit.code, exit.reason),
         log => log.to_owned(),
+    };
+    let reason = if reason == Reason::BackupFailed && exit.code == FOREIGN_ARCHIVE {
+        Reason::ArchiveOwnedByAnotherCluster
+    } else {
+        reason
     };
     // Another attempt is another pod.
     let command = exit.command.trim_end_matches(" -p");

@@ -11,6 +11,7 @@ pub mod observation;
 mod operations;
 pub mod partitions;
 pub mod pod;
+pub mod rebuild;
 pub mod restore;
 pub mod spec;
 pub mod volume;

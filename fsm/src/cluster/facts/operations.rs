@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::rebuild::Rebuild;
+
 /// The default is a cluster without any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -13,6 +15,7 @@ pub struct Operations {
     /// The running pods that differ from the template in CPU and memory only, by ordinal. Their
     /// revision counts as current.
     pub resizes: BTreeMap<u32, PodResize>,
+    pub rebuild: Rebuild,
 }
 
 /// The progress of an in-place resize. A pod that cannot be resized counts as outdated instead.

@@ -6,6 +6,7 @@ pub(super) mod canary;
 pub mod deletion;
 pub mod formation;
 pub mod objects;
+pub(super) mod rebuild;
 pub(super) mod resize;
 pub mod restore;
 pub mod rollout;

@@ -1,0 +1,108 @@
+//! What can be wrong with a backup whose last run has succeeded.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+
+use super::losses::degrade;
+use super::observation::Observation;
+use super::step::Step;
+use crate::cluster::facts::Pod;
+use crate::cluster::facts::diagnosis::pod_fault;
+use crate::decision::Decision;
+use crate::reason::{Cause, Reason};
+use crate::warning::Warning;
+
+/// No watch reports the progress of a follower.
+const POLL: Duration = Duration::from_secs(15);
+/// Twice the longest interval, and more than a restart of the broker takes.
+const BEHIND_AFTER: Duration = Duration::from_mins(2);
+
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Findings {
+    /// What the last run could not save.
+    pub incomplete: Option<String>,
+    /// Why the last run could not delete old restore points.
+    pub not_pruned: Option<String>,
+    /// Set while the continuous backup should run.
+    pub follower: Option<Follower>,
+}
+
+/// The pod of a continuous backup.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Follower {
+    pub pod: Option<Pod>,
+    /// The time since it was last known to have saved every record. It grows while it is silent.
+    pub behind: Duration,
+    /// Its last error, or why it does not answer.
+    pub error: Option<String>,
+    /// The broker has lost records, or has given their offsets to others.
+    pub diverged: Option<String>,
+    pub recoverable_until: Option<DateTime<Utc>>,
+}
+
+impl Findings {
+    /// Adds the findings to a decision. A backup that is not Ready keeps its own reason.
+    pub fn report(
+        &self,
+        decision: Decision<Step>,
+        observed: &Observation,
+        now: DateTime<Utc>,
+    ) -> Decision<Step> {
+        let mut decision = Warning::NOT_PRUNED.report(decision, self.not_pruned.as_slice());
+        if self.follower.is_some() {
+            decision = decision.look_again_in(POLL);
+        }
+        if decision.reason != Reason::AsWanted {
+            return decision;
+        }
+        let fault = self
+            .follower
+            .as_ref()
+            .and_then(|follower| follower.fault(now));
+        let incomplete = self.incomplete.as_ref().map(|what| {
+            Cause::new(
+                Reason::BackupIncomplete,
+                format!("the last backup is incomplete: {what}"),
+            )
+        });
+        if let Some(cause) = fault.or(incomplete) {
+            return degrade(decision, observed, cause);
+        }
+        if self.follower.is_some() {
+            decision
+                .message
+                .push_str("; newer ones are saved continuously");
+        }
+        decision
+    }
+}
+
+impl Follower {
+    fn fault(&self, now: DateTime<Utc>) -> Option<Cause> {
+        if let Some(what) = &self.diverged {
+            return Some(Cause::new(
+                Reason::RecordsGone,
+                format!("the broker no longer has saved records, which are kept: {what}"),
+            ));
+        }
+        if self.behind <= BEHIND_AFTER {
+            return None;
+        }
+        let of_pod = self
+            .pod
+            .as_ref()
+            .and_then(|pod| pod_fault(pod, None, now))
+            .map(|(_, why)| why);
+        let why = of_pod
+            .as_deref()
+            .or(self.error.as_deref())
+            .unwrap_or("records are published faster than they are saved");
+        Some(Cause::new(
+            Reason::BackupBehind,
+            format!("the continuous backup is more than two minutes behind: {why}"),
+        ))
+    }
+}

@@ -1,0 +1,69 @@
+//! The rebuild of a single broker's lost volume from its backup.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+
+use super::volume::Claim;
+
+/// The name of a volume that does not exist. A StatefulSet replaces a deleted claim at once. With this
+/// name in its template it creates a placeholder, which never binds, so that no empty broker starts.
+pub const NO_VOLUME: &str = "rivven-awaiting-rebuild";
+
+pub fn is_placeholder(claim: &Claim) -> bool {
+    claim.ours && !claim.bound && claim.volume.as_deref() == Some(NO_VOLUME)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    OnRequest,
+    /// Starts when the claim has been gone for this long.
+    Automatic(Duration),
+}
+
+/// The progress, which is recorded on the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "stage")]
+pub enum Stage {
+    #[default]
+    Off,
+    /// The cluster has had a volume, so its StatefulSet may create only placeholders.
+    Protected,
+    Lost {
+        since: DateTime<Utc>,
+    },
+    /// `bytes` is the size of the lost volume, which may have grown beyond the spec.
+    Rebuilding {
+        since: DateTime<Utc>,
+        bytes: u64,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rebuild {
+    /// `None` without `storage.rebuild`.
+    pub mode: Option<Mode>,
+    pub stage: Stage,
+    /// A person has set the annotation `rivven.io/rebuild`.
+    pub requested: bool,
+    /// The claim template of the live StatefulSet names [`NO_VOLUME`].
+    pub creates_placeholders: bool,
+    /// Why the backup cannot be used.
+    pub backup_problem: Option<String>,
+    /// A pod may still add records to the archive.
+    pub backup_running: bool,
+}
+
+impl Stage {
+    /// Whether backups are suspended, so that the archive stays as it is.
+    pub const fn suspends_backups(self) -> bool {
+        matches!(self, Self::Rebuilding { .. })
+    }
+
+    /// Whether the archive is the only copy of the records, so that nothing in it may be pruned.
+    pub const fn lacks_volume(self) -> bool {
+        matches!(self, Self::Lost { .. } | Self::Rebuilding { .. })
+    }
+}

@@ -1,0 +1,169 @@
+//! Prepares the rebuild of a lost volume: records it, removes the StatefulSet and the placeholder, and
+//! waits for the backup to stop. [`super::restore`] then writes the volume, as for a new cluster.
+
+use super::answer::Plan;
+use super::restore::BROKER;
+use crate::cluster::facts::rebuild::{Mode, Rebuild, Stage, is_placeholder};
+use crate::cluster::facts::{Claim, Object, Observation, Pod, Presence};
+use crate::cluster::retry;
+use crate::cluster::step::Step;
+use crate::reason::Reason;
+
+const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker starts";
+
+/// The step that protects a volume against being replaced by an empty one, or ends that.
+pub fn protect(observed: &Observation, rebuild: &Rebuild) -> Option<Step> {
+    let has_volume =
+        volume(observed).is_some_and(|claim| !claim.deleting) && observed.restore.is_none();
+    let stage = match (rebuild.mode, rebuild.stage) {
+        (None, _) => Stage::Off,
+        // Also a volume that a person has rescued: it takes precedence over a rebuild.
+        (Some(_), _) if has_volume => Stage::Protected,
+        (Some(_), Stage::Off) if rebuild.creates_placeholders => Stage::Protected,
+        (Some(_), stage) => stage,
+    };
+    // A request that stayed would approve the next rebuild in advance.
+    if stage != rebuild.stage || (rebuild.requested && has_volume) {
+        return Some(Step::RecordRebuild(stage));
+    }
+    // The claim template is immutable. Brokers that are stopped must not start with the new StatefulSet.
+    let set = observed
+        .stateful_set
+        .as_ref()
+        .filter(|set| !set.deleting && set.replicas > 0)?;
+    let is_applied = observed
+        .objects
+        .iter()
+        .all(|(object, presence)| object.is_external_access() || *presence == Presence::Current);
+    (has_volume && is_applied && rebuild.creates_placeholders != (stage != Stage::Off)).then(|| {
+        Step::OrphanStatefulSet {
+            uid: set.uid.clone(),
+        }
+    })
+}
+
+/// Done while there is a volume, and once the new one can be written.
+pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
+    if let Some(claim) = volume(observed) {
+        return release_deleted_claim(observed, claim);
+    }
+    // A pod that has a node may run, even if that node is unreachable.
+    let may_run = pod(observed).is_some_and(|pod| pod.unschedulable.is_none());
+    match (rebuild.stage, rebuild.mode) {
+        (Stage::Off, _) if may_run || observed.claim(BROKER).is_none() => Plan::Done,
+        (Stage::Off, _) => remove_placeholder(observed),
+        _ if may_run => Plan::wait(
+            Reason::VolumeLost,
+            format!("{GONE}; nothing is rebuilt while the pod may still run"),
+            None,
+        ),
+        (Stage::Protected, _) => Plan::act(
+            Step::RecordRebuild(Stage::Lost {
+                since: observed.seen_at,
+            }),
+            Reason::VolumeLost,
+            GONE,
+        ),
+        _ if let Some(why) = &rebuild.backup_problem => Plan::wait(
+            Reason::VolumeLost,
+            format!("{GONE}; it cannot be rebuilt: {why}"),
+            Some(retry::PREREQUISITE),
+        ),
+        (Stage::Lost { .. }, None | Some(Mode::OnRequest)) if !rebuild.requested => Plan::wait(
+            Reason::VolumeLost,
+            format!("{GONE}; it is rebuilt on request"),
+            None,
+        ),
+        (Stage::Lost { since }, Some(Mode::Automatic(delay)))
+            if !rebuild.requested
+                && (observed.seen_at - since)
+                    .to_std()
+                    .is_ok_and(|waited| waited < delay) =>
+        {
+            let start = since + delay;
+            let message = format!(
+                "{GONE}; the rebuild starts at {} unless the cluster is paused",
+                start.format("%H:%M:%S UTC")
+            );
+            Plan::wait(
+                Reason::VolumeLost,
+                message,
+                (start - observed.seen_at).to_std().ok(),
+            )
+        }
+        (Stage::Lost { since }, _) => {
+            let bytes = observed
+                .stateful_set
+                .as_ref()
+                .map_or(observed.storage_bytes, |set| set.claim_bytes);
+            Plan::act(
+                Step::RecordRebuild(Stage::Rebuilding { since, bytes }),
+                Reason::Rebuilding,
+                "the rebuild of the lost volume starts",
+            )
+        }
+        (Stage::Rebuilding { .. }, _) => match remove_placeholder(observed) {
+            // Records that reach the archive after it was read would be missing from the volume.
+            Plan::Done if rebuild.backup_running || observed.restore.is_none() => Plan::wait(
+                Reason::Rebuilding,
+                "the backup's pod saves its last records and stops; if its node is unreachable, delete the node",
+                Some(retry::BACKUP_STOPPED),
+            ),
+            plan => plan,
+        },
+    }
+}
+
+/// The StatefulSet goes first, because it would start a broker on the incomplete volume.
+fn remove_placeholder(observed: &Observation) -> Plan {
+    let message = "the StatefulSet and the placeholder of the lost claim are being removed";
+    let step = match (
+        &observed.stateful_set,
+        pod(observed),
+        observed.claim(BROKER),
+    ) {
+        (None, None, None) => return Plan::Done,
+        (Some(set), ..) if !set.deleting => Step::DeleteStatefulSet {
+            uid: set.uid.clone(),
+        },
+        (None, Some(pod), _) if !pod.terminating => Step::DeletePod {
+            ordinal: BROKER,
+            uid: pod.uid.clone(),
+        },
+        (None, None, Some(claim)) if !claim.deleting => Step::DeleteVolume {
+            claim: claim.name.clone(),
+            uid: claim.uid.clone(),
+        },
+        _ => return Plan::wait(Reason::Rebuilding, message, None),
+    };
+    Plan::act(step, Reason::Rebuilding, message)
+}
+
+/// The pod of the last rebuild keeps a deleted claim from going away, even when it has finished.
+fn release_deleted_claim(observed: &Observation, claim: &Claim) -> Plan {
+    match observed
+        .objects
+        .iter()
+        .find(|(object, _)| *object == Object::RestoreJob)
+    {
+        Some((object, Presence::Surplus { uid })) if claim.deleting => Plan::act(
+            Step::DeleteObject {
+                object: *object,
+                uid: uid.clone(),
+            },
+            Reason::WaitingForDeletion,
+            format!("volume claim {} is being deleted", claim.name),
+        ),
+        _ => Plan::Done,
+    }
+}
+
+fn volume(observed: &Observation) -> Option<&Claim> {
+    observed
+        .claim(BROKER)
+        .filter(|claim| !is_placeholder(claim))
+}
+
+fn pod(observed: &Observation) -> Option<&Pod> {
+    observed.broker(BROKER)?.pod.as_ref()
+}

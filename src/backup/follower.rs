@@ -1,0 +1,79 @@
+//! Asks the pod of a continuous backup how far it is.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::backup::Follower;
+use tokio::time::Instant;
+
+use crate::api::RivvenBackup;
+use crate::broker::follower_status;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::pod;
+use crate::k8s::redact::sanitize;
+use crate::memory::FollowerProgress;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::last_backup::{CLOCK_SKEW, follower_pods};
+
+/// `status.recoverableUntil` changes at most this often.
+const STATUS_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(super) async fn observe(
+    observer: &Observer,
+    backup: &RivvenBackup,
+    now: DateTime<Utc>,
+) -> Follower {
+    let key = ObjectKey::of(backup);
+    let pods = follower_pods(&observer.caches, key.namespace, key.name);
+    let newest = pods.iter().max_by_key(|pod| {
+        (
+            pod.metadata.deletion_timestamp.is_none(),
+            pod.creation_timestamp(),
+        )
+    });
+    let status = match newest.and_then(|pod| pod::address(pod, names::PROGRESS_PORT)) {
+        Some(address) => follower_status(&observer.brokers, &address)
+            .await
+            .map_err(|_| "its pod does not answer on port 9191"),
+        None => Err("no pod of its Deployment runs"),
+    };
+    let mut follower = Follower::default();
+    follower.pod = newest.map(|pod| pod::facts(pod));
+    observer.memory.update(key.uid, |state| {
+        let progress = state.follower.get_or_insert_with(|| {
+            Box::new(FollowerProgress {
+                behind: (Instant::now(), Duration::ZERO),
+                published: None,
+            })
+        });
+        match status {
+            Ok(status) => {
+                // A new process counts from its start, so a crash loop must not count as progress.
+                if status.recoverable_until.is_some() {
+                    progress.behind = (
+                        Instant::now(),
+                        Duration::from_secs(status.behind_seconds.into()),
+                    );
+                }
+                let until = status
+                    .recoverable_until
+                    .filter(|until| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(until));
+                if let Some(until) = until
+                    && progress.published.is_none_or(|(at, before)| {
+                        until != before && at.elapsed() >= STATUS_INTERVAL
+                    })
+                {
+                    progress.published = Some((Instant::now(), until));
+                }
+                follower.error = status.error.map(|error| sanitize(&error, &[]));
+                follower.diverged = status.diverged.map(|what| sanitize(&what, &[]));
+            }
+            Err(why) => follower.error = Some(why.to_owned()),
+        }
+        follower.behind = progress.behind.1 + progress.behind.0.elapsed();
+        follower.recoverable_until = progress.published.map(|(_, until)| until);
+    });
+    follower
+}

@@ -1,0 +1,71 @@
+//! Records restores and rebuilds on the cluster.
+
+use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::Stage;
+use serde_json::json;
+
+use crate::api::RivvenCluster;
+use crate::cluster::observe::ClusterView;
+use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::executor::Executor;
+use crate::names;
+use crate::shared::rebuild::{State, recorded};
+
+/// The number of unacknowledged losses that fit into a condition.
+const MAX_LOSSES: usize = 5;
+
+/// Sends the `resourceVersion`, so that a stale cache cannot undo a later stage or miss a pause.
+pub(crate) async fn record_rebuild(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    stage: Stage,
+) -> StepResult {
+    executor.ensure_sole_leader().await?;
+    let mut annotations =
+        json!({ names::REBUILD_STATE: json!(State { stage, ..recorded(cluster) }).to_string() });
+    if !stage.lacks_volume() {
+        annotations[names::REBUILD] = json!(null);
+    }
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor.write_metadata(cluster, metadata).await?;
+    Ok(format!("annotation {} updated", names::REBUILD_STATE))
+}
+
+/// Records that the volume is from a backup, before a broker can start on it and its records expire.
+pub(super) async fn record_restore(
+    executor: &Executor,
+    cluster: &RivvenCluster,
+    view: &ClusterView,
+    point: &str,
+) -> Result<(), StepError> {
+    // No backup has the canary topic.
+    let mut annotations = json!({ names::CANARY: null });
+    if let Some(lost) = &view.lost {
+        let earlier = cluster
+            .annotations()
+            .get(names::RECORDS_LOST)
+            .into_iter()
+            .flat_map(|text| text.lines());
+        let losses: Vec<&str> = [lost.as_str()]
+            .into_iter()
+            .chain(earlier.filter(|line| line != lost))
+            .take(MAX_LOSSES)
+            .collect();
+        annotations[names::RECORDS_LOST] = json!(losses.join("\n"));
+        annotations[names::REBUILD_STATE] = json!(
+            json!(State {
+                rebuilt_at: Some(view.observation.seen_at),
+                ..recorded(cluster)
+            })
+            .to_string()
+        );
+    } else {
+        annotations[names::RESTORED] = json!(point);
+    }
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor
+        .write_metadata(&mut cluster.clone(), metadata)
+        .await
+}

@@ -1,0 +1,79 @@
+//! Observes what the rebuild of a lost volume depends on.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
+
+use super::stored::Stored;
+use crate::api::RivvenClusterSpec;
+use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
+use crate::k8s::caches::Caches;
+use crate::names;
+use crate::shared::last_backup::{LastBackup, follower_pods};
+
+/// Returns the state of the rebuild, and the backup to write if it can be used.
+pub(super) fn observe(
+    caches: &Caches,
+    stored: &Stored<'_>,
+    spec: &RivvenClusterSpec,
+    now: DateTime<Utc>,
+) -> (Rebuild, Option<RestoreFrom>) {
+    let mut rebuild = Rebuild::default();
+    (rebuild.stage, rebuild.creates_placeholders) = (stored.rebuild, stored.creates_placeholders());
+    let Some(settings) = &spec.storage.rebuild else {
+        return (rebuild, None);
+    };
+    rebuild.mode = Some(match settings.mode {
+        RebuildMode::OnRequest => Mode::OnRequest,
+        RebuildMode::Automatic => {
+            Mode::Automatic(Duration::from_secs(settings.delay_seconds.into()))
+        }
+    });
+    rebuild.requested = stored.cluster.annotations().contains_key(names::REBUILD);
+    rebuild.backup_running =
+        !follower_pods(caches, stored.key.namespace, &settings.backup_ref.name).is_empty();
+    let source = source(caches, stored, &settings.backup_ref.name, now);
+    rebuild.backup_problem = source.as_ref().err().cloned();
+    (rebuild, source.ok())
+}
+
+fn source(
+    caches: &Caches,
+    stored: &Stored<'_>,
+    name: &str,
+    now: DateTime<Utc>,
+) -> Result<RestoreFrom, String> {
+    let found = caches.backups.get(stored.key.namespace, name);
+    let backup = found
+        .as_ref()
+        .and_then(|found| found.0.as_ref().ok())
+        .ok_or_else(|| format!("RivvenBackup {name} does not exist"))?;
+    if backup.spec.cluster_ref.name != stored.key.name {
+        return Err(format!("RivvenBackup {name} saves another cluster"));
+    }
+    // After a loss only the archive counts: its RivvenBackup may have been created again since.
+    if !stored.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
+        return Err(format!("RivvenBackup {name} has not succeeded yet"));
+    }
+    let until = stored
+        .cluster
+        .annotations()
+        .get(names::REBUILD)
+        .filter(|until| *until != "latest");
+    if until.is_some_and(|until| DateTime::parse_from_rfc3339(until).is_err()) {
+        return Err(format!(
+            "the annotation {} must be \"latest\" or a time such as 2026-12-18T09:41:07Z",
+            names::REBUILD
+        ));
+    }
+    Ok(RestoreFrom {
+        source: backup.spec.destination.clone(),
+        point: None,
+        until: until.cloned(),
+        topics: TopicChoice::default(),
+        service_account_name: backup.spec.service_account_name.clone(),
+        inherited_metadata: backup.spec.inherited_metadata.clone(),
+    })
+}

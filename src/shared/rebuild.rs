@@ -1,0 +1,38 @@
+//! Reads the state of a cluster's rebuild, which its backups, topics and retention depend on.
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::Stage;
+use serde::{Deserialize, Serialize};
+
+use crate::api::RivvenCluster;
+use crate::names;
+
+/// The annotation [`names::REBUILD_STATE`].
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct State {
+    /// The uid of the cluster. An annotation that was copied with a manifest does not count.
+    pub cluster: Option<String>,
+    #[serde(flatten)]
+    pub stage: Stage,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuilt_at: Option<DateTime<Utc>>,
+}
+
+pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
+    let text = cluster.annotations().get(names::REBUILD_STATE);
+    let state = text.and_then(|text| serde_json::from_str::<State>(text).ok());
+    state
+        .filter(|state| state.cluster == cluster.metadata.uid)
+        .unwrap_or_else(|| State {
+            cluster: cluster.uid(),
+            ..State::default()
+        })
+}
+
+/// Returns true from the loss of the volume until a person has acknowledged the rebuild.
+pub(crate) fn has_open_loss(cluster: &RivvenCluster) -> bool {
+    recorded(cluster).stage.lacks_volume()
+        || cluster.annotations().contains_key(names::RECORDS_LOST)
+}

@@ -1,0 +1,37 @@
+//! Connections to the broker.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{sleep, timeout};
+
+/// The source of probes and HTTP requests. No client gets it, so none can use up its limits.
+pub(crate) const OWN_SOURCE: Ipv4Addr = Ipv4Addr::LOCALHOST;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) fn parse_address(text: &str) -> Result<SocketAddrV4> {
+    let address: SocketAddrV4 = text.parse()?;
+    ensure!(
+        address.ip().is_loopback(),
+        "the broker must listen on loopback, such as 127.0.0.1"
+    );
+    Ok(address)
+}
+
+pub(crate) async fn connect(source: Ipv4Addr, broker: SocketAddrV4) -> io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_nodelay(true)?;
+    socket.bind((source, 0).into())?;
+    timeout(CONNECT_TIMEOUT, socket.connect(broker.into())).await?
+}
+
+/// Waits until the port refuses connections. No other error proves that the broker closed it.
+pub(crate) async fn closed(port: SocketAddrV4) {
+    let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    while !connect(OWN_SOURCE, port).await.is_err_and(refused) {
+        sleep(Duration::from_millis(100)).await;
+    }
+}

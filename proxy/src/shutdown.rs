@@ -1,0 +1,41 @@
+//! Lets connections deliver the broker's last answers before the process exits.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+/// How long a client that does not read can delay the exit.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Default)]
+pub(crate) struct Shutdown(watch::Sender<bool>);
+
+/// Keeps the process running.
+pub(crate) struct Running(watch::Receiver<bool>);
+
+impl Shutdown {
+    pub(crate) fn register(&self) -> Running {
+        Running(self.0.subscribe())
+    }
+
+    /// Waits for all registered connections.
+    pub(crate) async fn drain(&self) {
+        self.0.send_replace(true);
+        self.0.closed().await;
+    }
+}
+
+impl Running {
+    /// Runs `work`, with a timeout that only starts when the process wants to exit.
+    pub(crate) async fn unless_stalled<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        let stalled = async {
+            let _ = self.0.wait_for(|draining| *draining).await;
+            tokio::time::sleep(STALL_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = stalled => None,
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Throughput and memory. `RIVVEN_BENCHMARK_SCALE=3` gives the long form.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use rivven_protocol::{Request, Response};
+use tokio::net::TcpStream;
+
+use crate::support::client::{Client, publish, tcp};
+use crate::support::pod::Pod;
+use crate::support::process::in_time;
+
+const PRODUCERS: usize = 64;
+const MAX_KIB: u32 = 32 * 1024;
+
+fn scale() -> u32 {
+    std::env::var("RIVVEN_BENCHMARK_SCALE").map_or(1, |scale| scale.parse().unwrap())
+}
+
+/// Acknowledged records of 1 KiB per second. Each producer has one request in flight.
+async fn throughput<C: Client>(producers: &mut [C], between: impl Fn(&C)) -> f64 {
+    let (request, started) = (publish(vec![b'x'; 1024]), Instant::now());
+    let duration = Duration::from_millis(500) * scale();
+    let produce = async |producer: &mut C| {
+        let mut records = 0;
+        while started.elapsed() < duration {
+            match producer.request_with(&request, &between).await.unwrap() {
+                Response::Published { .. } => records += 1,
+                Response::Throttled {
+                    throttle_time_ms, ..
+                } => tokio::time::sleep(Duration::from_millis(throttle_time_ms)).await,
+                other => panic!("{other:?}"),
+            }
+        }
+        records
+    };
+    let records = in_time(join_all(producers.iter_mut().map(&produce))).await;
+    f64::from(records.iter().sum::<u32>()) / started.elapsed().as_secs_f64()
+}
+
+#[tokio::test]
+async fn producers_through_the_proxy_keep_up_with_plaintext() {
+    let pod = Pod::new();
+    let (proxy, _broker) = pod.start().await;
+    let (mut plain, mut secure) = (Vec::new(), Vec::new());
+    for _ in 0..PRODUCERS {
+        plain.push(tcp(2, pod.broker).await);
+        secure.push(pod.connect(2).await);
+    }
+    // Creates the topic.
+    plain[0].request(&publish(vec![0])).await.unwrap();
+    // The proxy saves ordinary clients a delayed ACK on each answer, which hides its own cost.
+    // Plaintext clients with TCP_QUICKACK have no such delay, so that comparison shows the cost.
+    for (clients, quickack) in [("ordinary", false), ("TCP_QUICKACK", true)] {
+        let acknowledge = |stream: &TcpStream| {
+            if quickack {
+                stream.set_quickack(true).unwrap();
+            }
+        };
+        let mut ratios = Vec::new();
+        for pair in 0..scale() * 4 - 3 {
+            let (direct, proxied) = (
+                throughput(&mut plain, acknowledge),
+                throughput(&mut secure, |_| {}),
+            );
+            let (direct, proxied) = if pair % 2 == 0 {
+                (direct.await, proxied.await)
+            } else {
+                let proxied = proxied.await;
+                (direct.await, proxied)
+            };
+            println!("plaintext {direct:.0} records/s, mutual TLS {proxied:.0} records/s");
+            ratios.push(proxied / direct);
+        }
+        ratios.sort_by(f64::total_cmp);
+        let (median, peak) = (ratios[ratios.len() / 2], proxy.peak_kib());
+        println!("{PRODUCERS} {clients} producers: median ratio {median:.2}, peak RSS {peak} KiB");
+        assert!(peak < MAX_KIB);
+        assert!(scale() == 1 || quickack || median >= 0.9);
+    }
+}
+
+#[tokio::test]
+async fn idle_connections_take_little_memory() {
+    let pod = Pod::new();
+    let (proxy, _broker) = pod.start().await;
+    let (before, count) = (proxy.peak_kib(), 300 * scale());
+    let mut open = Vec::new();
+    for client in (1..=200).cycle().take(count as usize) {
+        let mut stream = pod.connect(client).await;
+        stream.request(&Request::Ping).await.unwrap();
+        open.push(stream);
+    }
+    let peak = proxy.peak_kib();
+    let each = peak.saturating_sub(before) / count;
+    println!("{count} idle connections: {each} KiB each, peak RSS {peak} KiB");
+    assert!(peak < MAX_KIB);
+}

@@ -10,11 +10,11 @@ FROM source AS build
 # and the files of another branch may be older than what was made of this one.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
-    touch backup/src/lib.rs backup/src/main.rs fsm/src/lib.rs src/lib.rs src/main.rs && \
+    touch backup/src/lib.rs backup/src/main.rs fsm/src/lib.rs proxy/src/main.rs src/lib.rs src/main.rs && \
     target="$(rustc --print host-tuple)" && \
-    cargo build --release --locked --package rivven-operator --package rivven-backup \
+    cargo build --release --locked --package rivven-operator --package rivven-backup --package rivven-proxy \
       --target "$target" --target-dir "/target/$target" && \
-    cd "/target/$target/$target/release" && cp rivven-operator rivven-backup /
+    cd "/target/$target/$target/release" && cp rivven-operator rivven-backup rivven-proxy /
 
 FROM source AS build-worker
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
@@ -35,5 +35,5 @@ COPY --from=build-worker /rivven-worker /
 ENTRYPOINT ["/rivven-worker"]
 
 FROM base
-COPY --from=build /rivven-operator /rivven-backup /
+COPY --from=build /rivven-operator /rivven-backup /rivven-proxy /
 ENTRYPOINT ["/rivven-operator"]

@@ -43,6 +43,7 @@ fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) 
         for name in [
             "rivven-operator",
             "rivven-backup",
+            "rivven-proxy",
             "rivven-worker",
             "kubectl-rivven",
         ] {
@@ -113,6 +114,7 @@ fn everything_is_there_and_told_by_its_checksum() {
         format!("rivven-operator-{VERSION}-image-arm64.tar"),
         format!("rivven-operator-{VERSION}.cdx.json"),
         format!("rivven-operator-{VERSION}.tgz"),
+        format!("rivven-proxy-{VERSION}.cdx.json"),
         format!("rivven-worker-{VERSION}-image-amd64.tar"),
         format!("rivven-worker-{VERSION}-image-arm64.tar"),
         format!("rivven-worker-{VERSION}.cdx.json"),
@@ -192,7 +194,7 @@ fn an_image_holds_the_programs_for_its_architecture_and_what_they_trust() {
         line.split(' ').next().unwrap().to_owned()
     };
     let content = |name: &str| said(Command::new("tar").arg("-xzOf").arg(&layer).arg(name));
-    for name in ["rivven-operator", "rivven-backup"] {
+    for name in ["rivven-operator", "rivven-backup", "rivven-proxy"] {
         assert_eq!(
             content(name),
             format!("{name} for aarch64-unknown-linux-gnu")

@@ -8,6 +8,7 @@ pub(super) const OPERATOR: &str = "rivven-operator";
 pub(super) const PLUGIN: &str = "kubectl-rivven";
 /// In the operator's image.
 pub(super) const BACKUP: &str = "rivven-backup";
+pub(super) const PROXY: &str = "rivven-proxy";
 pub(super) const WORKER: &str = "rivven-worker";
 
 /// Content by file name.

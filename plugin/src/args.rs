@@ -1,11 +1,15 @@
 //! What several commands are told.
 
+use std::time::Duration;
+
+use chrono::{DateTime, SecondsFormat};
 use clap::{Args, ValueEnum};
 
 /// Which cluster.
 #[derive(Clone, Debug, Args)]
 pub struct NameArgs {
     /// The cluster.
+    #[arg(value_parser = crate::name::object)]
     pub name: String,
 }
 
@@ -13,6 +17,7 @@ pub struct NameArgs {
 #[derive(Clone, Debug, Args)]
 pub struct TableArgs {
     /// A cluster. Default: all of the namespace.
+    #[arg(value_parser = crate::name::object)]
     pub name: Option<String>,
     /// How to show it.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
@@ -24,4 +29,23 @@ pub struct TableArgs {
 pub enum Format {
     /// For scripts.
     Json,
+}
+
+/// Parses a time by RFC 3339, and returns it in UTC.
+pub fn time(text: &str) -> Result<String, &'static str> {
+    let time = DateTime::parse_from_rfc3339(text).or(Err("write it like 2026-01-31T12:00:00Z"))?;
+    Ok(time.to_utc().to_rfc3339_opts(SecondsFormat::AutoSi, true))
+}
+
+/// Parses a number of seconds, minutes or hours.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    let parse = |(unit, seconds)| {
+        Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
+    };
+    let duration = [('s', 1), ('m', 60), ('h', 3600)]
+        .into_iter()
+        .find_map(parse);
+    duration
+        .filter(|duration| !duration.is_zero())
+        .ok_or("write it like 90s, 30m or 2h")
 }

@@ -17,18 +17,22 @@ use rivven_operator::names;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::server::{Error, Server, Target};
-use crate::text::{age, plain, print, table, width};
+use crate::server::{Error, Server, Target, name_of, pick};
+use crate::status::severity::CLUSTER_STOPPED;
+use crate::text::{age, plain, print, room, say, tables};
 
 /// How often a Job is looked at.
 const PACE: Duration = Duration::from_secs(1);
 /// How long a Job that the plugin made stays, for whoever reads its log.
 const KEPT: u32 = 24 * 3600;
+/// The annotation of a backup with the time of its last successful rehearsal.
+pub const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
 
 /// Which backup.
 #[derive(Clone, Debug, Args)]
 pub struct BackupArgs {
     /// The RivvenBackup.
+    #[arg(value_parser = crate::name::object)]
     name: String,
 }
 
@@ -36,14 +40,18 @@ pub struct BackupArgs {
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// The RivvenBackup that saved the records.
+    #[arg(value_parser = crate::name::object)]
     name: String,
-    /// The cluster that gets them. Default: the one that they are of.
-    #[arg(long, value_name = "CLUSTER")]
+    /// The cluster that gets them. Default: their own.
+    #[arg(long, value_name = "CLUSTER", value_parser = crate::name::object)]
     into: Option<String>,
-    /// The restore point, by its name or time. Default: the newest.
+    /// Name or time of a restore point. Default: the newest.
     #[arg(long, value_name = "NAME")]
     point: Option<String>,
-    /// Only these topics, separated by commas; `*` stands for any text.
+    /// Only records up to this time (RFC 3339).
+    #[arg(long, value_name = "TIME", conflicts_with = "point", value_parser = crate::args::time)]
+    until: Option<String>,
+    /// Only these topics, such as `orders,audit-*`.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     topics: Vec<String>,
     /// Call a topic otherwise.
@@ -52,6 +60,36 @@ pub struct RestoreArgs {
     /// Only tell what would be written.
     #[arg(long)]
     dry_run: bool,
+}
+
+/// The backups of a cluster.
+pub async fn of_cluster(server: &Server, cluster: &str) -> Result<Vec<Value>, Error> {
+    let mut all = server
+        .list::<RivvenBackup>(Some(&server.namespace), &ListParams::default())
+        .await?;
+    all.retain(|backup| backup["spec"]["clusterRef"]["name"] == cluster);
+    Ok(all)
+}
+
+/// When a rehearsal of this backup last succeeded.
+pub fn last_rehearsal(backup: &Value) -> Option<DateTime<Utc>> {
+    // `kubectl replace` removes the annotation, but not the operator's copy.
+    let times = [
+        &backup["metadata"]["annotations"][LAST_REHEARSAL],
+        &backup["status"]["lastRehearsal"],
+    ];
+    times
+        .into_iter()
+        .find_map(|time| time.as_str()?.parse().ok())
+}
+
+async fn get(server: &Server, name: &str) -> Result<Value, Error> {
+    server.get::<RivvenBackup>(name).await?.ok_or_else(|| {
+        Error::Usage(format!(
+            "no RivvenBackup {name} in namespace {}; see: kubectl rivven backups",
+            server.namespace
+        ))
+    })
 }
 
 /// Shows the backups of the namespace.
@@ -78,8 +116,10 @@ pub async fn list(target: &Target) -> Result<ExitCode, Error> {
         "GAPS",
         "NEXT",
     ];
-    print(&table(0, &head, &rows, width()))?;
-    let is_well = |backup: &Value| backup["status"]["phase"] == "Ready";
+    print(&tables(&head, &rows, room()))?;
+    let is_well = |backup: &Value| {
+        backup["status"]["phase"] == "Ready" || backup["status"]["reason"] == CLUSTER_STOPPED
+    };
     Ok(ExitCode::from(u8::from(!all.iter().all(is_well))))
 }
 
@@ -112,15 +152,29 @@ fn row(backup: &Value, now: DateTime<Utc>) -> Vec<crate::text::Cell> {
 /// Makes a backup now, as `kubectl create job --from=cronjob` does, but never two at a time.
 pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    let cron_jobs = Api::<CronJob>::namespaced(server.client.clone(), &server.namespace);
+    let backup = get(&server, &args.name).await?;
+    if backup["status"]["reason"] == CLUSTER_STOPPED {
+        let cluster = backup["spec"]["clusterRef"]["name"]
+            .as_str()
+            .unwrap_or_default();
+        return Err(Error::Usage(format!(
+            "{cluster} is stopped; run: kubectl rivven start {cluster}"
+        )));
+    }
+    let cron_jobs = server.api::<CronJob>();
     let Some(cron_job) = cron_jobs.get_opt(&names::backup(&args.name)).await? else {
         return Err(Error::Usage(format!(
             "RivvenBackup {} has no schedule, so it is made once: create another one",
             args.name
         )));
     };
-    let jobs = Api::<Job>::namespaced(server.client.clone(), &server.namespace);
-    let own = ListParams::default().labels(&format!("{}={}", names::BACKUP, args.name));
+    let jobs = server.api::<Job>();
+    // The follower of a continuous backup always runs.
+    let own = ListParams::default().labels(&format!(
+        "{}={},app.kubernetes.io/component!=follower",
+        names::BACKUP,
+        args.name
+    ));
     let runs = |job: &Job| {
         job.status
             .as_ref()
@@ -157,13 +211,13 @@ pub async fn verify(args: &BackupArgs, target: &Target) -> Result<ExitCode, Erro
 }
 
 /// Of the Jobs that make this backup.
-async fn template(server: &Server, name: &str) -> Result<Value, Error> {
+pub async fn template(server: &Server, name: &str) -> Result<Value, Error> {
     let object = names::backup(name);
-    let cron_jobs = Api::<CronJob>::namespaced(server.client.clone(), &server.namespace);
+    let cron_jobs = server.api::<CronJob>();
     if let Some(cron_job) = cron_jobs.get_opt(&object).await? {
         return Ok(json!(cron_job.spec)["jobTemplate"].clone());
     }
-    let jobs = Api::<Job>::namespaced(server.client.clone(), &server.namespace);
+    let jobs = server.api::<Job>();
     let Some(job) = jobs.get_opt(&object).await? else {
         return Err(Error::Usage(format!(
             "RivvenBackup {name} has made no backup in namespace {}",
@@ -190,8 +244,8 @@ async fn run(
     owner: Option<Value>,
 ) -> Result<bool, Error> {
     // A Job's name has up to 63 characters; its labels tell the backup.
-    let stem: String = names::backup(backup).chars().take(45).collect();
-    let stem = stem.trim_end_matches(['-', '.']);
+    let object = names::backup(backup);
+    let stem = crate::name::stem(&object, 45);
     let name = format!("{stem}-{what}-{}", Utc::now().format("%H%M%S"));
     let mut job = json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": template["metadata"], "spec": template["spec"],
@@ -202,7 +256,7 @@ async fn run(
         job["metadata"]["ownerReferences"] = json!([owner]);
     }
     let job: Job = serde_json::from_value(job).map_err(|error| Error::Usage(error.to_string()))?;
-    let jobs = Api::<Job>::namespaced(server.client.clone(), &server.namespace);
+    let jobs = server.api::<Job>();
     jobs.create(&PostParams::default(), &job).await?;
     let done = follow(server, &name).await?;
     if !done {
@@ -213,8 +267,8 @@ async fn run(
 
 /// Shows the logs of a Job's pods until it has ended. Whether it ended well.
 async fn follow(server: &Server, name: &str) -> Result<bool, Error> {
-    let jobs = Api::<Job>::namespaced(server.client.clone(), &server.namespace);
-    let pods = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
+    let jobs = server.api::<Job>();
+    let pods = server.api::<Pod>();
     let own = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={name}"));
     let mut shown = BTreeSet::new();
     loop {
@@ -286,8 +340,7 @@ fn progress(line: &str) -> Option<usize> {
 /// Creates a RivvenRestore, and shows how it goes.
 pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    let backups = Api::<RivvenBackup>::namespaced(server.client.clone(), &server.namespace);
-    let backup = backups.get(&args.name).await?.spec;
+    let backup = get(&server, &args.name).await?;
     let mut renamed = json!({});
     for rename in &args.rename {
         let Some((old, new)) = rename.split_once('=') else {
@@ -297,35 +350,42 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
         };
         renamed[old] = json!(new);
     }
-    let short: String = args.name.chars().take(30).collect();
+    let short = crate::name::stem(name_of(&backup), 30);
     let name = format!("{short}-{}", Utc::now().format("%H%M%S"));
+    let backup = &backup["spec"];
+    let mut spec = pick(
+        backup,
+        &[
+            "clusterRef",
+            "serviceAccountName",
+            "securityContext",
+            "inheritedMetadata",
+        ],
+    );
+    spec["source"] = backup["destination"].clone();
+    spec["topics"] = json!({ "include": args.topics });
+    spec["rename"] = renamed;
+    spec["dryRun"] = json!(args.dry_run);
+    if let Some(cluster) = &args.into {
+        spec["clusterRef"] = json!({ "name": cluster });
+    }
+    for (field, value) in [("point", &args.point), ("until", &args.until)] {
+        if let Some(value) = value {
+            spec[field] = json!(value);
+        }
+    }
     let restore = json!({
-        "apiVersion": "rivven.io/v1alpha1",
-        "kind": "RivvenRestore",
-        "metadata": { "name": name },
-        "spec": {
-            "clusterRef": { "name": args.into.as_ref().unwrap_or(&backup.cluster_ref.name) },
-            "source": backup.destination,
-            "point": args.point,
-            "topics": { "include": args.topics },
-            "rename": renamed,
-            "dryRun": args.dry_run,
-            "serviceAccountName": backup.service_account_name,
-            "securityContext": backup.security_context,
-            "inheritedMetadata": backup.inherited_metadata,
-        },
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenRestore", "metadata": { "name": name }, "spec": spec,
     });
-    let restore: RivvenRestore =
-        serde_json::from_value(restore).map_err(|error| Error::Usage(error.to_string()))?;
-    let restores = Api::<RivvenRestore>::namespaced(server.client.clone(), &server.namespace);
-    restores.create(&PostParams::default(), &restore).await?;
+    server.create::<RivvenRestore>(&restore).await?;
+    let restores = server.api::<RivvenRestore>();
     print(&format!("RivvenRestore {} created\n", plain(&name)))?;
     let mut told = String::new();
     loop {
         let status = restores.get(&name).await?.status.unwrap_or_default();
         let message = plain(&status.message.unwrap_or_default());
         if !message.is_empty() && message != told {
-            print(&format!("{message}\n"))?;
+            say(&message)?;
             told = message;
         }
         match status.phase {

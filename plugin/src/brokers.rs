@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use kube::api::{Api, ListParams};
+use kube::{Resource, ResourceExt};
 use rivven_operator::names;
 
 use crate::server::{Error, Server};
@@ -21,25 +22,79 @@ fn of(cluster: Option<&str>) -> ListParams {
         .labels(&cluster.map_or_else(any, |name| format!("{}={name}", names::CLUSTER)))
 }
 
-/// The pods of a cluster's brokers, or of all clusters of the namespace.
-pub async fn pods(server: &Server, cluster: Option<&str>) -> Result<Vec<Pod>, Error> {
-    Ok(Api::namespaced(server.client.clone(), &server.namespace)
-        .list(&of(cluster))
-        .await?
-        .items)
+fn api<K>(server: &Server, namespace: Option<&str>) -> Api<K>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+{
+    match namespace {
+        Some(namespace) => Api::namespaced(server.client.clone(), namespace),
+        None => Api::all(server.client.clone()),
+    }
 }
 
-/// The StatefulSet of a cluster, or of each in the namespace, by the cluster's name.
+/// The pods of brokers. `None` stands for all namespaces, or all clusters.
+pub async fn pods(
+    server: &Server,
+    namespace: Option<&str>,
+    cluster: Option<&str>,
+) -> Result<Vec<Pod>, Error> {
+    let mut pods: Vec<Pod> = api(server, namespace).list(&of(cluster)).await?.items;
+    // The pods of restores and image checks have the label too.
+    pods.retain(|pod| {
+        let cluster = pod.labels().get(names::CLUSTER);
+        cluster.is_some_and(|cluster| names::ordinal(cluster, &pod.name_any()).is_some())
+    });
+    Ok(pods)
+}
+
+/// The pod of one broker.
+pub async fn pod(server: &Server, cluster: &str, ordinal: u32) -> Result<Pod, Error> {
+    let name = names::pod(cluster, ordinal);
+    match server.api::<Pod>().get_opt(&name).await? {
+        Some(pod)
+            if pod
+                .labels()
+                .get(names::CLUSTER)
+                .is_some_and(|of| of == cluster) =>
+        {
+            Ok(pod)
+        }
+        Some(_) => Err(Error::Usage(format!(
+            "pod {name} is no broker of {cluster}"
+        ))),
+        None => Err(Error::Usage(format!(
+            "broker {ordinal} of {cluster} has no pod; see: kubectl rivven status {cluster}"
+        ))),
+    }
+}
+
+/// A container or sidecar of a pod.
+pub fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
+    let spec = pod.spec.as_ref()?;
+    let mut all = spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten());
+    all.find(|container| container.name == name)
+}
+
+/// The StatefulSet of each cluster, by its namespace and name.
+pub type Sets = BTreeMap<(String, String), StatefulSet>;
+
+/// The StatefulSet of each cluster. `None` means all, as for [`pods`].
 pub async fn stateful_sets(
     server: &Server,
+    namespace: Option<&str>,
     cluster: Option<&str>,
-) -> Result<BTreeMap<String, StatefulSet>, Error> {
-    let sets = Api::<StatefulSet>::namespaced(server.client.clone(), &server.namespace)
+) -> Result<Sets, Error> {
+    let sets = api::<StatefulSet>(server, namespace)
         .list(&of(cluster))
         .await?;
+    let key =
+        |set: &StatefulSet| Some((set.namespace()?, set.labels().get(names::CLUSTER)?.clone()));
     Ok(sets
         .into_iter()
-        .filter_map(|set| Some((set.labels().get(names::CLUSTER)?.clone(), set)))
+        .filter_map(|set| Some((key(&set)?, set)))
         .collect())
 }
 

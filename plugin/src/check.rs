@@ -5,18 +5,23 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use anstyle::Style;
+use chrono::Utc;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::api::{Api, ListParams};
-use rivven_operator::api::{ReclaimPolicy, RivvenBackup, RivvenCluster, RivvenClusterSpec};
-use rivven_operator::broker::capabilities;
+use kube::ResourceExt;
+use rivven_fsm::cluster::Capabilities;
+use rivven_operator::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
+use rivven_operator::broker::{capabilities, capabilities_of};
 use rivven_operator::names;
 use serde_json::Value;
 
 use crate::args::NameArgs;
-use crate::brokers;
 use crate::server::{Error, Server, Target, typed};
-use crate::text::{plain, print, width, wrapped};
+use crate::text::{age, plain, print, width, wrapped};
+use crate::{backup, brokers};
+
+/// From this percentage on, a volume has too little room.
+const FULL: u32 = 80;
 
 /// How one point stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,16 +34,16 @@ enum Mark {
 
 struct Point {
     mark: Mark,
-    what: &'static str,
+    what: String,
     /// What is missing and what to do; nothing of what is done.
     advice: String,
 }
 
 impl Point {
-    fn new(what: &'static str, is_done: bool, advice: impl Into<String>) -> Self {
+    fn new(what: impl Into<String>, is_done: bool, advice: impl Into<String>) -> Self {
         Self {
             mark: if is_done { Mark::Done } else { Mark::Open },
-            what,
+            what: what.into(),
             advice: advice.into(),
         }
     }
@@ -59,17 +64,14 @@ impl Point {
         if any_runs {
             self
         } else {
-            Self::unseen(
-                self.what,
-                "No broker runs: kubectl rivven status tells why.",
-            )
+            Self::unseen(self.what, "No broker runs. See why: kubectl rivven status")
         }
     }
 
-    fn unseen(what: &'static str, advice: impl Into<String>) -> Self {
+    fn unseen(what: impl Into<String>, advice: impl Into<String>) -> Self {
         Self {
             mark: Mark::Unseen,
-            what,
+            what: what.into(),
             advice: advice.into(),
         }
     }
@@ -83,25 +85,51 @@ struct Seen {
     pods: Vec<Pod>,
     /// The `NetworkPolicy` of the brokers is there.
     fenced: bool,
-    /// Somebody saves its records, and the last time went well.
-    saved: bool,
+    backups: Vec<Value>,
     /// The zones that brokers are in, where nodes may be looked at.
     zones: Option<BTreeSet<String>>,
+}
+
+impl Seen {
+    fn spec(&self) -> &RivvenClusterSpec {
+        self.accepted.as_ref().unwrap_or(&self.cluster.spec)
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let spec = self.spec();
+        let build = self.cluster.annotations().get(capabilities::ANNOTATION);
+        capabilities_of(spec.release(), spec.replicas, build.map(String::as_str))
+            .unwrap_or_else(|_| capabilities(spec.release()))
+    }
+
+    fn nodes(&self) -> Vec<&String> {
+        self.pods.iter().filter_map(brokers::node).collect()
+    }
+
+    /// Whether a condition is true, and its message.
+    fn condition(&self, kind: &str) -> Option<(bool, &str)> {
+        let conditions = &self.cluster.status.as_ref()?.conditions;
+        let found = conditions
+            .iter()
+            .find(|condition| condition.type_ == kind)?;
+        Some((found.status == "True", &found.message))
+    }
 }
 
 /// Runs it. Exit code 0: nothing is open; 1: something is; 2: it cannot be told.
 pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
     let seen = look(&server, &args.name).await?;
-    let points = points(&seen);
+    let groups = [availability, storage, security, operation, recovery];
+    let points: Vec<Point> = groups.iter().flat_map(|group| group(&seen)).collect();
     let count = |mark| points.iter().filter(|point| point.mark == mark).count();
     let strong = Style::new().bold();
     let mut text = format!(
-        "{strong}{}{strong:#} in {}: {} of {} done, {} for you to see to\n\n",
+        "{strong}{}{strong:#} in {}: {} done, {} open, {} to check yourself\n\n",
         plain(&args.name),
         plain(&server.namespace),
         count(Mark::Done),
-        points.len(),
+        count(Mark::Open),
         count(Mark::Unseen),
     );
     if seen
@@ -122,11 +150,13 @@ pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
             Mark::Open => ("[ ]", strong),
             Mark::Unseen => ("[?]", Style::new()),
         };
-        let _ = writeln!(text, "{mark} {style}{}{style:#}", point.what);
+        let title = wrapped(&format!("{mark} "), &point.what, width());
+        let _ = writeln!(text, "{style}{}{style:#}", title.trim_end());
         if point.mark != Mark::Done {
             text.push_str(&wrapped("    → ", &plain(&point.advice), width()));
         }
     }
+    text.push_str(&left_out(&seen));
     print(&text)?;
     Ok(ExitCode::from(u8::from(count(Mark::Open) > 0)))
 }
@@ -134,20 +164,14 @@ pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
 async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
     let cluster = typed(&server.cluster(name).await?)?;
     let accepted = server.accepted(&cluster).await?;
-    let pods = brokers::pods(server, Some(name)).await?;
-    let policies = Api::<NetworkPolicy>::namespaced(server.client.clone(), &server.namespace);
+    let pods = brokers::pods(server, Some(&server.namespace), Some(name)).await?;
+    let policies = server.api::<NetworkPolicy>();
     let fenced = policies
         .get_opt(&names::network_policy(name))
         .await?
         .is_some();
     // Roles of an earlier release do not name backups.
-    let backups = server
-        .list::<RivvenBackup>(Some(&server.namespace), &ListParams::default())
-        .await;
-    let is_saved = |backup: &Value| {
-        backup["spec"]["clusterRef"]["name"] == name && backup["status"]["phase"] == "Ready"
-    };
-    let saved = backups.is_ok_and(|backups| backups.iter().any(is_saved));
+    let backups = backup::of_cluster(server, name).await.unwrap_or_default();
     let told = brokers::zones(server, &pods).await;
     let are_told = pods
         .iter()
@@ -159,57 +183,45 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
         accepted,
         pods,
         fenced,
-        saved,
+        backups,
         zones,
     })
 }
 
-#[allow(
-    clippy::too_many_lines,
-    reason = "a list of points, each with its advice"
-)]
-fn points(seen: &Seen) -> Vec<Point> {
-    let accepted = seen.accepted.as_ref();
-    let spec = accepted.unwrap_or(&seen.cluster.spec);
-    let version = spec.release();
-    let able = capabilities(version);
-    let on_nodes: Vec<&String> = seen.pods.iter().filter_map(brokers::node).collect();
-    let nodes: BTreeSet<&String> = on_nodes.iter().copied().collect();
-    let any_runs = !nodes.is_empty();
-    let container = |pod: &Pod| {
-        pod.spec
-            .as_ref()?
-            .containers
-            .iter()
-            .find(|one| one.name == names::CONTAINER)
-            .cloned()
+fn left_out(seen: &Seen) -> String {
+    let able = seen.capabilities();
+    let what = match (able.clustering, able.auth) {
+        (true, true) => return String::new(),
+        (true, false) => "logins",
+        (false, true) => "several brokers and zones",
+        (false, false) => "several brokers, zones and logins",
     };
-    let containers: Vec<Container> = seen.pods.iter().filter_map(container).collect();
-    let all = |holds: fn(&Container) -> bool| containers.iter().all(holds);
-    let ready = seen
-        .cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.ready_replicas)
-        .unwrap_or(0);
-    let alone = format!(
-        "Rivven {version} runs alone, as every released version so far: expect a downtime at each restart, and keep backups."
+    let line = format!(
+        "Left out, because Rivven {} lacks them: {what}.",
+        plain(seen.spec().release())
     );
-    let mut conditions = seen
-        .cluster
-        .status
-        .iter()
-        .flat_map(|status| &status.conditions);
-    let enforced = conditions
-        .find(|condition| condition.type_ == "RetentionEnforced")
-        .map(|c| c.status == "True");
-    let scraped = !spec.network_policy.enabled || !spec.network_policy.monitoring_from.is_empty();
+    format!("\n{}", wrapped("", &line, width()))
+}
+
+fn availability(seen: &Seen) -> Vec<Point> {
+    let status = seen.cluster.status.as_ref();
+    let ready = status.and_then(|status| status.ready_replicas).unwrap_or(0);
+    let see_why = format!(
+        "See why not: kubectl rivven status {}",
+        seen.cluster.name_any()
+    );
+    if !seen.capabilities().clustering {
+        return vec![Point::new("The broker is ready", ready > 0, see_why)];
+    }
+    let advice = if seen.spec().replicas < 3 {
+        "Set replicas to 3 or more."
+    } else {
+        &see_why
+    };
+    let nodes = seen.nodes();
+    let any_runs = !nodes.is_empty();
     vec![
-        Point::new(
-            "Three brokers or more are ready",
-            ready >= 3,
-            if able.clustering { "Set replicas to 3 or more.".to_owned() } else { alone },
-        ),
+        Point::new("Three brokers or more are ready", ready >= 3, advice),
         match &seen.zones {
             Some(zones) => Point::new(
                 "Brokers are in different zones",
@@ -221,10 +233,17 @@ fn points(seen: &Seen) -> Vec<Point> {
         .of_brokers(any_runs),
         Point::new(
             "Each broker has a node of its own",
-            nodes.len() == on_nodes.len(),
+            nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len(),
             "Some share one: have more nodes, or demand it by affinity.podAntiAffinity.",
         )
         .of_brokers(any_runs),
+    ]
+}
+
+fn storage(seen: &Seen) -> Vec<Point> {
+    let enforced = seen.condition("RetentionEnforced").map(|(holds, _)| holds);
+    vec![
+        room(seen),
         Point::unseen(
             "The volumes are fast enough",
             "Compare what their storage class promises with what you are going to write.",
@@ -235,49 +254,127 @@ fn points(seen: &Seen) -> Vec<Point> {
             seen.cluster.spec.storage.reclaim_policy == ReclaimPolicy::Retain,
             "Set storage.reclaimPolicy to Retain.",
         ),
-        match enforced.or(able.retention.then_some(true)) {
+        match enforced.or(seen.capabilities().retention.then_some(true)) {
             Some(enforced) => Point::new(
                 "Expired records are deleted",
                 enforced,
                 "See the condition RetentionEnforced; without storage.deleteExpired the volumes of this version fill up.",
             ),
-            None => Point::unseen("Expired records are deleted", "The operator has not said so yet: look again later."),
+            None => Point::unseen(
+                "Expired records are deleted",
+                "The operator has not said so yet: look again later.",
+            ),
         },
-        Point::new(
-            "All traffic is encrypted",
-            spec.tls.enabled,
-            if able.tls {
-                "Set tls.enabled and name a certificate; for a cluster that runs, make a new one.".to_owned()
-            } else {
-                format!("Rivven {version} serves no TLS: terminate it outside, or keep clients inside the cluster.")
-            },
-        )
-        .of(accepted),
+    ]
+}
+
+/// How full the disks are.
+fn room(seen: &Seen) -> Point {
+    const WHAT: &str = "The volumes have room";
+    const ENLARGE: &str = "Raise storage.size, or keep fewer records.";
+    let brokers = seen
+        .cluster
+        .status
+        .iter()
+        .flat_map(|status| &status.brokers);
+    let figures: Vec<Option<(u32, String)>> = brokers
+        .map(|broker| {
+            let volume = broker.volume.as_ref()?;
+            let percent = volume.used.as_ref()?.strip_suffix('%')?.parse().ok()?;
+            let capacity = plain(volume.capacity.as_ref()?);
+            Some((
+                percent,
+                format!("broker {} uses {percent}% of {capacity}", broker.ordinal),
+            ))
+        })
+        .collect();
+    let known: Vec<&str> = figures
+        .iter()
+        .flatten()
+        .map(|(_, text)| text.as_str())
+        .collect();
+    let what = if known.is_empty() {
+        WHAT.to_owned()
+    } else {
+        format!("{WHAT}: {}", known.join(", "))
+    };
+    let is_full = figures
+        .iter()
+        .flatten()
+        .any(|(percent, _)| *percent >= FULL);
+    match seen.condition("VolumesFilling") {
+        Some((true, message)) => Point::new(what, false, format!("{message}. {ENLARGE}")),
+        _ if is_full || !known.is_empty() && known.len() == figures.len() => {
+            Point::new(what, !is_full, ENLARGE)
+        }
+        _ => Point::unseen(
+            what,
+            "The operator reports how full they are if its chart has volumeFigures.enabled.",
+        ),
+    }
+}
+
+fn security(seen: &Seen) -> Vec<Point> {
+    let (spec, accepted, able) = (seen.spec(), seen.accepted.as_ref(), seen.capabilities());
+    let encrypt = if able.clustering {
+        "Set tls.enabled and name a certificate; for a cluster that runs, make a new one."
+    } else {
+        "Set tls.enabled and name a certificate. `kubectl rivven plan -f FILE` names the clients that must change."
+    };
+    let clients = if able.auth {
         Point::new(
             "Clients log in",
             spec.auth.enabled,
-            if able.auth {
-                "Set auth.enabled, with a mechanism.".to_owned()
-            } else {
-                format!(
-                    "Rivven {version} knows no users: say in networkPolicy.clientsFrom who may connect."
-                )
-            },
+            "Set auth.enabled, with a mechanism.",
         )
-        .of(accepted),
+    } else {
+        let is_mutual = spec.tls.enabled && spec.tls.client_ca_secret_name.is_some();
+        Point::new(
+            "Clients present a certificate",
+            is_mutual,
+            "With TLS on, set tls.clientCaSecretName.",
+        )
+    };
+    vec![
+        Point::new("All traffic is encrypted", spec.tls.enabled, encrypt).of(accepted),
+        clients.of(accepted),
         Point::new(
             "A NetworkPolicy fences the brokers",
             spec.network_policy.enabled && seen.fenced,
             "Set networkPolicy.enabled.",
         )
         .of(accepted),
+    ]
+}
+
+fn operation(seen: &Seen) -> Vec<Point> {
+    let (spec, accepted) = (seen.spec(), seen.accepted.as_ref());
+    let version = spec.release();
+    let any_runs = !seen.nodes().is_empty();
+    let containers = seen
+        .pods
+        .iter()
+        .filter_map(|pod| brokers::container(pod, names::CONTAINER));
+    let all = |holds: fn(&Container) -> bool| containers.clone().all(holds);
+    let scraped = !spec.network_policy.enabled || !spec.network_policy.monitoring_from.is_empty();
+    let metrics = if spec.metrics.enabled {
+        "Name the namespace of Prometheus in networkPolicy.monitoringFrom."
+    } else {
+        "Set metrics.enabled."
+    };
+    vec![
         Point::new(
             "Brokers request CPU and memory, and memory has a limit",
             all(|container| {
                 let resources = container.resources.as_ref();
-                let requests =
-                    |what| resources.and_then(|r| r.requests.as_ref()).is_some_and(|of| of.contains_key(what));
-                let limited = resources.and_then(|r| r.limits.as_ref()).is_some_and(|of| of.contains_key("memory"));
+                let requests = |what| {
+                    resources
+                        .and_then(|r| r.requests.as_ref())
+                        .is_some_and(|of| of.contains_key(what))
+                };
+                let limited = resources
+                    .and_then(|r| r.limits.as_ref())
+                    .is_some_and(|of| of.contains_key("memory"));
                 requests("cpu") && requests("memory") && limited
             }),
             "Set resources.requests and resources.limits.",
@@ -285,7 +382,9 @@ fn points(seen: &Seen) -> Vec<Point> {
         .of_brokers(any_runs),
         Point::new(
             "Kubernetes probes the brokers",
-            all(|container| container.liveness_probe.is_some() && container.readiness_probe.is_some()),
+            all(|container| {
+                container.liveness_probe.is_some() && container.readiness_probe.is_some()
+            }),
             "The operator sets the probes, and somebody took them out: restart the brokers.",
         )
         .of_brokers(any_runs),
@@ -298,15 +397,50 @@ fn points(seen: &Seen) -> Vec<Point> {
         Point::new(
             "Prometheus can read the metrics",
             spec.metrics.enabled && scraped,
-            "Set metrics.enabled, and name the namespace of Prometheus in networkPolicy.monitoringFrom.",
+            metrics,
         )
         .of(accepted),
-        Point::unseen("Somebody is alerted", "Have an alert on the phase Degraded: the operator's metrics tell it."),
-        if seen.saved {
-            Point::new("Backups are made", true, "")
+        Point::unseen(
+            "Somebody is alerted",
+            "Have an alert on the phase Degraded: the operator's metrics tell it.",
+        ),
+    ]
+}
+
+fn recovery(seen: &Seen) -> Vec<Point> {
+    let name = seen.cluster.name_any();
+    let is_saved = seen
+        .backups
+        .iter()
+        .any(|backup| backup["status"]["phase"] == "Ready");
+    let rehearsed = seen.backups.iter().filter_map(backup::last_rehearsal).max();
+    vec![
+        if seen.backups.is_empty() {
+            Point::unseen(
+                "Backups are made",
+                "Create a RivvenBackup, or see to copies of the volumes.",
+            )
         } else {
-            Point::unseen("Backups are made", "Create a RivvenBackup, or see to copies of the volumes.")
+            Point::new(
+                "Backups are made",
+                is_saved,
+                format!("See why not: kubectl rivven status {name}"),
+            )
         },
-        Point::unseen("Recovery was tried", "Restore a backup into another cluster (restoreFrom), and read from it."),
+        if rehearsed.is_some() {
+            Point::new(
+                format!(
+                    "Recovery was tried: rehearsed {} ago",
+                    age(rehearsed, Utc::now())
+                ),
+                true,
+                "",
+            )
+        } else {
+            Point::unseen(
+                "Recovery was tried",
+                format!("With a RivvenBackup, run: kubectl rivven rehearse {name}"),
+            )
+        },
     ]
 }

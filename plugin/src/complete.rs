@@ -66,6 +66,8 @@ pub async fn complete(root: &Command, words: &[String]) -> Result<ExitCode, Erro
         }
         match flag.get_id().as_str() {
             "namespace" => names::<Namespace>(before, false).await,
+            "backup" => names::<RivvenBackup>(before, true).await,
+            "into" => names::<RivvenCluster>(before, true).await,
             _ => flag
                 .get_possible_values()
                 .iter()

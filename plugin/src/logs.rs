@@ -14,10 +14,11 @@ use kube::api::{Api, LogParams};
 use rivven_operator::names;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use unicode_width::UnicodeWidthChar;
 
 use crate::brokers;
 use crate::server::{Error, Server, Target};
-use crate::text::{plain, print};
+use crate::text::{complain, plain, print, room};
 
 /// How soon a log that ended is looked at again: its broker restarts.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -30,14 +31,18 @@ const AHEAD: usize = 1_000;
 #[derive(Clone, Debug, Args)]
 pub struct LogsArgs {
     /// The cluster.
+    #[arg(value_parser = crate::name::object)]
     name: String,
     /// Only this broker.
     #[arg(long, value_name = "NUMBER")]
     broker: Option<u32>,
+    /// The container, such as tls-proxy.
+    #[arg(short, long, value_name = "NAME", default_value = names::CONTAINER, value_parser = crate::name::label)]
+    container: String,
     /// Go on with new lines as they come.
     #[arg(short, long)]
     follow: bool,
-    /// How many of the last lines of each broker.
+    /// The last lines of each broker.
     #[arg(long, value_name = "LINES", default_value_t = 100, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     tail: i64,
 }
@@ -63,15 +68,39 @@ impl Line {
     }
 
     fn print(&self) -> std::io::Result<()> {
-        print(&format!("{} | {}\n", self.broker, self.text))
+        let prefix = format!("{} | ", self.broker);
+        let parts = fold(&self.text, room() - prefix.len());
+        let next = format!("\n{:>1$}", "| ", prefix.len());
+        print(&format!("{prefix}{}\n", parts.join(&next)))
     }
+}
+
+/// Splits a line into parts of at most `width` columns, between words where it can.
+fn fold(mut text: &str, width: usize) -> Vec<&str> {
+    let mut parts = Vec::new();
+    loop {
+        let mut used = 0;
+        let beyond = text.char_indices().find(|(_, c)| {
+            used += c.width().unwrap_or(0);
+            used > width
+        });
+        let end = match beyond {
+            None => break,
+            Some((at, ' ')) => at,
+            Some((at, _)) => text[..at].rfind(' ').unwrap_or(at),
+        };
+        parts.push(text[..end].trim_end());
+        text = text[end..].trim_start();
+    }
+    parts.push(text);
+    parts
 }
 
 /// Runs it.
 pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    let pods = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
-    let found = brokers::pods(&server, Some(&args.name)).await?;
+    let pods = server.api::<Pod>();
+    let found = brokers::pods(&server, Some(&server.namespace), Some(&args.name)).await?;
     let ordinals = found
         .iter()
         .filter_map(|pod| names::ordinal(&args.name, &pod.name_any()));
@@ -89,8 +118,18 @@ pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
             args.name, server.namespace
         )));
     }
+    // The API server's refusal could not be told from that for a container that has not started.
+    if found
+        .iter()
+        .all(|pod| brokers::container(pod, &args.container).is_none())
+    {
+        return Err(Error::Usage(format!(
+            "the brokers of {} have no container {}",
+            args.name, args.container
+        )));
+    }
     let params = LogParams {
-        container: Some(names::CONTAINER.to_owned()),
+        container: Some(args.container.clone()),
         tail_lines: Some(args.tail),
         timestamps: true,
         ..LogParams::default()
@@ -112,7 +151,7 @@ pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
     lines.iter().try_for_each(Line::print)?;
     // Last, where it is seen.
     for what in &missing {
-        eprintln!("kubectl rivven: {what}");
+        complain(what);
     }
     if !args.follow {
         return Ok(ExitCode::from(u8::from(!missing.is_empty())));

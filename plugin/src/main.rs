@@ -6,11 +6,18 @@ mod backup;
 mod brokers;
 mod change;
 mod check;
+mod commands;
 mod complete;
+mod dashboard;
+mod kubeconfig;
 mod logs;
+mod name;
 mod nodes;
 mod plan;
+mod proxy;
 mod raft;
+mod rebuild;
+mod rehearse;
 mod report;
 mod server;
 mod status;
@@ -22,15 +29,19 @@ use args::{NameArgs, TableArgs};
 use backup::{BackupArgs, RestoreArgs};
 use change::RestartArgs;
 use clap::{CommandFactory, Parser, Subcommand};
+use dashboard::DashboardArgs;
 use logs::LogsArgs;
+use nodes::NodesArgs;
 use plan::PlanArgs;
+use rebuild::RebuildArgs;
+use rehearse::RehearseArgs;
 use report::ReportArgs;
 use server::{Error, Target};
 use status::StatusArgs;
 
 /// What Rivven clusters wait for, and what to do about it.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-rivven", bin_name = "kubectl rivven", version, about)]
+#[command(name = "kubectl-rivven", bin_name = "kubectl rivven", version)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -38,54 +49,54 @@ struct Cli {
     target: Target,
 }
 
+// Help is printed as it is written here. A test keeps it within 80 columns.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show clusters: phase, reason, what to do, what each broker waits for, and topics,
-    /// connectors and backups that are not well.
-    #[command(after_help = "Exit code: 0 if all is well, 1 if not, 2 if it cannot be told.")]
+    /// Show clusters: their state, its cause, and what to do.
+    #[command(after_help = "Exit code: 0 if all is well, 1 if not, 2 if unknown.")]
     Status(StatusArgs),
     /// Show what the operator would do with a change. Nothing is sent.
     #[command(
-        after_help = "Exit code: 0 if the change can be carried out, 1 if not, 2 if it cannot be told."
+        after_help = "Exit code: 0 if the change can be carried out, 1 if not, 2 if unknown."
     )]
     Plan(PlanArgs),
     /// Show each broker with its pod, its node and its volume.
+    #[command(after_help = "Exit code: 0 if every broker is ready, 1 if not, 2 if unknown.")]
+    Nodes(NodesArgs),
+    /// Show who leads the controller of a cluster, and who votes.
     #[command(
-        after_help = "Exit code: 0 if every broker is ready, 1 if not, 2 if it cannot be told."
-    )]
-    Nodes(TableArgs),
-    /// Show who leads the controller of a cluster, and who votes, as far as the operator tells.
-    #[command(
-        after_help = "Exit code: 0 if each cluster has a leader or runs alone, 1 if not, 2 if it cannot be told."
+        after_help = "Exit code: 0 if each has a leader or runs alone, 1 if not, 2 if unknown."
     )]
     Raft(TableArgs),
     /// Show what a cluster lacks before it is relied on.
-    #[command(
-        after_help = "Exit code: 0 if nothing is open, 1 if something is, 2 if it cannot be told."
-    )]
+    #[command(after_help = "Exit code: 0 if nothing is open, 1 if something is, 2 if unknown.")]
     Check(NameArgs),
-    /// Show what the brokers of a cluster log, in the order in which it happened.
+    /// Show what the brokers of a cluster log, in the order of time.
     Logs(LogsArgs),
-    /// Write objects, Events and logs into a zip file for a bug report, without secrets.
+    /// Serve the web page of a broker on this machine.
+    Dashboard(DashboardArgs),
+    /// Write objects, Events and logs into a zip file, without secrets.
     #[command(
-        after_help = "Exit code: 0 if it is written, 2 if not. The file tells what could not be read."
+        after_help = "Exit code: 0 if it is written, 2 if not.\nThe file tells what could not be read."
     )]
     Report(ReportArgs),
-    /// Restart the brokers of a cluster, or one of them, with the checks of a rollout.
+    /// Restart all brokers, or one, with the checks of a rollout.
     Restart(RestartArgs),
-    /// Have the operator leave a cluster alone; only its status is updated.
+    /// Have the operator leave a cluster alone, except for its status.
     Pause(NameArgs),
     /// Have the operator look after a paused cluster again.
     Resume(NameArgs),
+    /// Stop all brokers of a cluster, and keep their volumes.
+    Stop(NameArgs),
+    /// Start the brokers of a stopped cluster.
+    Start(NameArgs),
     /// Show what is saved of the clusters of a namespace.
-    #[command(
-        after_help = "Exit code: 0 if every backup is Ready, 1 if one is not, 2 if it cannot be told."
-    )]
+    #[command(after_help = "Exit code: 0 if every backup is Ready, 1 if one is not, 2 if unknown.")]
     Backups,
     /// Make a backup now, and show how far it is.
     #[command(after_help = "Exit code: 0 if it was made, 1 if it failed, 2 if it was not begun.")]
     Backup(BackupArgs),
-    /// Read back all that a backup has saved, and compare it with what was written.
+    /// Read back all that a backup has saved, and check it.
     #[command(
         after_help = "Exit code: 0 if all is as it was written, 1 if not, 2 if it was not begun."
     )]
@@ -93,7 +104,14 @@ enum Command {
     /// Write saved records into a cluster that runs, by a RivvenRestore.
     #[command(after_help = "Exit code: 0 if they are written, 1 if not, 2 if it was not begun.")]
     Restore(RestoreArgs),
-    /// Print the program by which kubectl completes this plugin's commands and names.
+    /// Restore a backup into a temporary cluster, and compare the records.
+    #[command(
+        after_help = "Exit code: 0 if they are equal, 1 if the restore or the comparison failed,\n2 if the rehearsal or its cleanup did not finish."
+    )]
+    Rehearse(RehearseArgs),
+    /// Have the operator rebuild a lost volume from its backup.
+    Rebuild(RebuildArgs),
+    /// Print the program by which kubectl completes commands and names.
     #[command(
         after_help = "Put it into your PATH as kubectl_complete-rivven, and make it executable."
     )]
@@ -114,10 +132,7 @@ fn main() -> ExitCode {
         {
             return ExitCode::SUCCESS;
         }
-        eprintln!(
-            "kubectl rivven: {}",
-            text::aimed(&text::plain(&error.to_string()))
-        );
+        text::complain(&error.to_string());
         ExitCode::from(2)
     })
 }
@@ -131,7 +146,7 @@ async fn run() -> Result<ExitCode, Error> {
         return complete::complete(&Cli::command(), &words.collect::<Vec<_>>()).await;
     }
     let cli = Cli::parse();
-    text::aim(&cli.target);
+    commands::aim(&cli.target);
     match cli.command {
         Command::Status(args) => status::run(&args, &cli.target).await,
         Command::Plan(args) => Box::pin(plan::run(&args, &cli.target)).await,
@@ -143,6 +158,11 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Restart(args) => change::restart(&args, &cli.target).await,
         Command::Pause(args) => change::pause(&args, &cli.target, true).await,
         Command::Resume(args) => change::pause(&args, &cli.target, false).await,
+        Command::Stop(args) => change::stop(&args, &cli.target, true).await,
+        Command::Start(args) => change::stop(&args, &cli.target, false).await,
+        Command::Dashboard(args) => Box::pin(dashboard::run(&args, &cli.target)).await,
+        Command::Rehearse(args) => Box::pin(rehearse::run(&args, &cli.target)).await,
+        Command::Rebuild(args) => rebuild::run(&args, &cli.target).await,
         Command::Backups => backup::list(&cli.target).await,
         Command::Backup(args) => backup::now(&args, &cli.target).await,
         Command::Verify(args) => backup::verify(&args, &cli.target).await,

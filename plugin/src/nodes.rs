@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anstyle::Style;
 use chrono::{DateTime, Utc};
+use clap::Args;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -16,6 +17,7 @@ use serde::Serialize;
 
 use crate::args::{Format, TableArgs};
 use crate::brokers;
+use crate::commands::in_namespace;
 use crate::server::{Error, Server, Target};
 use crate::status::overview::{Broker, Cluster, Operator, Overview};
 use crate::text::{Cell, NO_CLUSTER, age, json, plain, print, room, tables, width, wrapped};
@@ -33,6 +35,16 @@ const HEAD: [&str; 10] = [
     "WAITS FOR",
 ];
 
+/// Whose brokers to show.
+#[derive(Clone, Debug, Args)]
+pub struct NodesArgs {
+    #[command(flatten)]
+    table: TableArgs,
+    /// The brokers of all namespaces.
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+}
+
 /// Everything that was asked for.
 #[derive(Debug, Serialize)]
 struct Nodes {
@@ -43,6 +55,7 @@ struct Nodes {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Row {
+    namespace: String,
     cluster: String,
     pod: String,
     /// As `kubectl get pods` has it. `None`: there is no pod.
@@ -76,10 +89,11 @@ enum Revision {
 }
 
 impl Row {
-    fn of(cluster: &str, broker: Broker) -> Self {
-        let pod = names::pod(cluster, broker.ordinal);
+    fn of(cluster: &Cluster, broker: Broker) -> Self {
+        let pod = names::pod(&cluster.name, broker.ordinal);
         Self {
-            cluster: cluster.to_owned(),
+            namespace: cluster.namespace.clone(),
+            cluster: cluster.name.clone(),
             pod,
             broker,
             ..Self::default()
@@ -122,7 +136,7 @@ impl Row {
                     .is_some_and(|why| leaves(&why.reason))
     }
 
-    fn cells(&self, now: DateTime<Utc>) -> Vec<Cell> {
+    fn cells(&self, now: DateTime<Utc>, all_namespaces: bool) -> Vec<Cell> {
         let text = |value: &Option<String>| Cell::from(value.as_deref().unwrap_or("-"));
         let phase = self.phase.as_deref().unwrap_or("-");
         let restarts = self.broker.restarts.to_string();
@@ -131,8 +145,16 @@ impl Row {
             Some(Revision::ToRestart) => "to restart",
             None => "-",
         };
+        let (pod, waits) = if all_namespaces {
+            (
+                format!("{}/{}", self.namespace, self.pod),
+                in_namespace(self.broker.waits(), &self.namespace),
+            )
+        } else {
+            (self.pod.clone(), self.broker.waits().to_owned())
+        };
         vec![
-            self.pod.as_str().into(),
+            pod.into(),
             Cell::styled(
                 phase,
                 if self.is_well() {
@@ -151,7 +173,7 @@ impl Row {
                 .into(),
             text(&self.node),
             text(&self.zone),
-            self.broker.waits().into(),
+            waits.into(),
         ]
     }
 }
@@ -186,13 +208,14 @@ fn running_since(pod: &Pod) -> Option<DateTime<Utc>> {
 }
 
 /// Runs it. Exit code 0: every broker is ready; 1: one is not; 2: it cannot be told.
-pub async fn run(args: &TableArgs, target: &Target) -> Result<ExitCode, Error> {
+pub async fn run(args: &NodesArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    let name = args.name.as_deref();
+    let name = args.table.name.as_deref();
+    let namespace = (!args.all_namespaces).then_some(server.namespace.as_str());
     let (clusters, pods, sets) = tokio::join!(
-        server.clusters(Some(&server.namespace), name),
-        brokers::pods(&server, name),
-        brokers::stateful_sets(&server, name),
+        server.clusters(namespace, name),
+        brokers::pods(&server, namespace, name),
+        brokers::stateful_sets(&server, namespace, name),
     );
     let (clusters, pods, sets) = (clusters?, pods?, sets?);
     let zones = brokers::zones(&server, &pods).await;
@@ -203,39 +226,55 @@ pub async fn run(args: &TableArgs, target: &Target) -> Result<ExitCode, Error> {
         Vec::new(),
     );
     for cluster in Overview::of(Operator::Unknown, &clusters, [&[]; 4]).clusters {
-        let wanted = sets.get(&cluster.name).and_then(wanted);
-        let rows = rows(&cluster, &pods, wanted, &zones);
+        let wanted = sets.get(&cluster.key()).and_then(wanted);
+        let mut rows = rows(&cluster, &pods, wanted, &zones);
+        rows.retain(|row| row.phase.is_some() || !cluster.is_stopped());
         if rows.is_empty() {
-            idle.push(cluster.name);
+            idle.push(cluster);
         }
         nodes.brokers.extend(rows);
     }
-    let is_well = idle.is_empty() && nodes.brokers.iter().all(Row::is_well);
-    let shown = match args.output {
+    let is_well = idle.iter().all(Cluster::is_stopped) && nodes.brokers.iter().all(Row::is_well);
+    let shown = match args.table.output {
         Some(Format::Json) => json(&nodes)?,
-        None => draw(&nodes.brokers, &idle),
+        None => draw(&nodes.brokers, &idle, args.all_namespaces),
     };
     print(&shown)?;
     Ok(ExitCode::from(u8::from(!is_well)))
 }
 
 /// `idle`: clusters without a broker.
-fn draw(rows: &[Row], idle: &[String]) -> String {
+fn draw(rows: &[Row], idle: &[Cluster], all_namespaces: bool) -> String {
     if rows.is_empty() && idle.is_empty() {
         return NO_CLUSTER.to_owned();
     }
     let now = Utc::now();
     // Mostly nobody waits, and the last column has nothing to say.
     let columns = HEAD.len() - usize::from(rows.iter().all(|row| row.broker.waits_for.is_none()));
-    let cells = |row: &Row| row.cells(now).into_iter().take(columns).collect();
+    let cells = |row: &Row| {
+        row.cells(now, all_namespaces)
+            .into_iter()
+            .take(columns)
+            .collect()
+    };
     let cells: Vec<Vec<Cell>> = rows.iter().map(cells).collect();
     let mut screen = if rows.is_empty() {
         String::new()
     } else {
         tables(&HEAD[..columns], &cells, room())
     };
-    for name in idle {
-        let why = format!("{name} has no broker: kubectl rivven status {name} tells why.");
+    for cluster in idle {
+        let Cluster {
+            namespace, name, ..
+        } = cluster;
+        let mut why = if cluster.is_stopped() {
+            format!("{name} is stopped. To start it: kubectl rivven start {name}")
+        } else {
+            format!("{name} has no broker. See why: kubectl rivven status {name}")
+        };
+        if all_namespaces {
+            why = format!("{namespace}/{}", in_namespace(&why, namespace));
+        }
         screen.push_str(&wrapped("", &why, width()));
     }
     screen
@@ -255,13 +294,16 @@ fn rows(cluster: &Cluster, pods: &[Pod], wanted: Option<&str>, zones: &Zones) ->
     let mut rows: BTreeMap<u32, Row> = cluster
         .brokers
         .iter()
-        .map(|broker| (broker.ordinal, Row::of(&cluster.name, broker.clone())))
+        .map(|broker| (broker.ordinal, Row::of(cluster, broker.clone())))
         .collect();
-    for pod in pods {
+    for pod in pods
+        .iter()
+        .filter(|pod| pod.metadata.namespace.as_ref() == Some(&cluster.namespace))
+    {
         if let Some(ordinal) = names::ordinal(&cluster.name, &pod.name_any()) {
             let unseen = || {
                 Row::of(
-                    &cluster.name,
+                    cluster,
                     Broker {
                         ordinal,
                         ..Broker::default()

@@ -1,12 +1,10 @@
 //! `kubectl rivven raft`: who leads the controller of a cluster, and who votes, as far as the
 //! operator tells.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::process::ExitCode;
 
 use anstyle::Style;
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use rivven_operator::broker::capabilities::ANNOTATION;
 use rivven_operator::broker::capabilities_of;
@@ -17,7 +15,8 @@ use serde_json::Value;
 use crate::args::{Format, TableArgs};
 use crate::brokers;
 use crate::server::{Error, Server, Target, accepted, typed};
-use crate::status::overview::{Broker, Cluster, Operator, Overview, Why};
+use crate::status::overview::{Broker, Cluster, Operator, Overview};
+use crate::status::why::Why;
 use crate::text::{Cell, NO_CLUSTER, json, print, table, width, wrapped};
 
 /// What no status holds, and who does.
@@ -149,7 +148,7 @@ pub async fn run(args: &TableArgs, target: &Target) -> Result<ExitCode, Error> {
     let name = args.name.as_deref();
     let (clusters, sets) = tokio::join!(
         server.clusters(Some(&server.namespace), name),
-        brokers::stateful_sets(&server, name)
+        brokers::stateful_sets(&server, Some(&server.namespace), name)
     );
     let (clusters, sets) = (clusters?, sets?);
     let rafts = Rafts {
@@ -196,7 +195,7 @@ fn draw(rafts: &[Raft]) -> String {
     }
 }
 
-fn raft(object: &Value, sets: &BTreeMap<String, StatefulSet>) -> Option<Raft> {
+fn raft(object: &Value, sets: &brokers::Sets) -> Option<Raft> {
     let cluster = Overview::of(Operator::Unknown, std::slice::from_ref(object), [&[]; 4])
         .clusters
         .pop()?;
@@ -206,7 +205,7 @@ fn raft(object: &Value, sets: &BTreeMap<String, StatefulSet>) -> Option<Raft> {
     let formed = typed.annotations().get(names::FORMED) == typed.uid().as_ref();
     // How brokers run was decided by the spec in force.
     let in_force = sets
-        .get(&cluster.name)
+        .get(&cluster.key())
         .and_then(|set| accepted(set, &typed));
     let spec = in_force.as_ref().unwrap_or(&typed.spec);
     let build = typed.annotations().get(ANNOTATION).map(String::as_str);

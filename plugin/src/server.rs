@@ -4,18 +4,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{GetParams, ListParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::api::{GetParams, ListParams, Patch, PatchParams};
 use kube::core::{Request, Resource};
-use kube::{Api, Client, Config, ResourceExt};
+use kube::{Api, Client, ResourceExt};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::k8s::caches::shallow::Shallow;
 use rivven_operator::names;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::{kubeconfig, name};
 
 /// Longer than this nobody waits in front of a terminal for a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -82,6 +84,31 @@ fn in_words(error: &kube::Error) -> String {
     }
 }
 
+/// The error for a name that [`name`] refuses.
+pub fn invalid(field: &str, name: &str, why: &str) -> Error {
+    Error::Usage(format!("invalid {field} {name:?}: {why}"))
+}
+
+/// The name of an object.
+pub fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+/// The condition of an object that has this type and status.
+pub fn condition<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
+    let conditions = object["status"]["conditions"].as_array()?;
+    conditions
+        .iter()
+        .find(|one| one["type"] == kind && one["status"] == status)
+}
+
+/// An object with those of the fields that are set.
+pub fn pick(object: &Value, fields: &[&str]) -> Value {
+    let all = fields.iter().map(|field| (*field, object[field].clone()));
+    all.filter(|(_, value)| !value.is_null() && *value != json!({}))
+        .collect()
+}
+
 /// That no cluster has this name, and which names there are.
 fn no_such(name: &str, namespace: Option<&str>, others: &[Value]) -> String {
     let place = namespace.map_or_else(
@@ -114,10 +141,7 @@ pub fn typed(cluster: &Value) -> Result<RivvenCluster, Error> {
             ),
             None => error,
         };
-        Error::Usage(format!(
-            "{}: {why}",
-            cluster["metadata"]["name"].as_str().unwrap_or_default()
-        ))
+        Error::Usage(format!("{}: {why}", name_of(cluster)))
     })
 }
 
@@ -152,30 +176,15 @@ struct List {
 impl Server {
     /// Reaches it.
     pub async fn connect(target: &Target) -> Result<Self, Error> {
-        let unusable = |error: &dyn std::fmt::Display| {
-            Error::Config(format!("no API server is known: {error}"))
-        };
-        let options = KubeConfigOptions {
-            context: target.context.clone(),
-            ..KubeConfigOptions::default()
-        };
-        let mut config = match &target.kubeconfig {
-            Some(file) => {
-                let file = Kubeconfig::read_from(file).map_err(|error| unusable(&error))?;
-                Config::from_custom_kubeconfig(file, &options)
-                    .await
-                    .map_err(|error| unusable(&error))?
-            }
-            None if target.context.is_some() => Config::from_kubeconfig(&options)
-                .await
-                .map_err(|error| unusable(&error))?,
-            None => Config::infer().await.map_err(|error| unusable(&error))?,
-        };
+        let config = kubeconfig::load(target.kubeconfig.as_deref(), target.context.as_deref());
+        let mut config = config.await.map_err(Error::Config)?;
         config.connect_timeout = Some(PATIENCE);
         let namespace = target
             .namespace
             .clone()
-            .unwrap_or_else(|| config.default_namespace.clone());
+            .or_else(|| Some(config.default_namespace.clone()).filter(|name| !name.is_empty()))
+            .unwrap_or_else(|| "default".to_owned());
+        name::label(&namespace).map_err(|why| invalid("namespace", &namespace, &why))?;
         Ok(Self {
             client: Client::try_from(config)?,
             namespace,
@@ -218,6 +227,56 @@ impl Server {
         Ok(object)
     }
 
+    /// The objects of a kind in the namespace.
+    pub fn api<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(&self) -> Api<K> {
+        Api::namespaced(self.client.clone(), &self.namespace)
+    }
+
+    fn path<K: Resource<DynamicType = ()>>(&self) -> String {
+        K::url_path(&(), Some(&self.namespace))
+    }
+
+    /// An object of the namespace, if it exists.
+    pub async fn get<K: Resource<DynamicType = ()>>(
+        &self,
+        name: &str,
+    ) -> Result<Option<Value>, kube::Error> {
+        match self.get_at(&self.path::<K>(), name).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Creates an object in the namespace. Validation is strict, because the definitions of an
+    /// older operator would silently drop a field such as `until`.
+    pub async fn create<K: Resource<DynamicType = ()>>(
+        &self,
+        object: &Value,
+    ) -> Result<Value, kube::Error> {
+        let request = http::Request::post(format!("{}?fieldValidation=Strict", self.path::<K>()))
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .body(object.to_string().into_bytes())
+            .map_err(kube::Error::HttpError)?;
+        let Shallow(created) = self.client.request(request).await?;
+        Ok(created)
+    }
+
+    /// Merges a patch into an object of the namespace, as strictly as [`Self::create`].
+    pub async fn merge<K: Resource<DynamicType = ()>>(
+        &self,
+        name: &str,
+        patch: &Value,
+    ) -> Result<(), kube::Error> {
+        let request = Request::new(self.path::<K>())
+            .patch(
+                name,
+                &PatchParams::default().validation_strict(),
+                &Patch::Merge(patch),
+            )
+            .map_err(kube::Error::BuildRequest)?;
+        self.client.request::<Shallow>(request).await.map(drop)
+    }
+
     /// The clusters of a namespace, or of all; with a name, those that are called so. Of a name
     /// that none has, the error tells which there are.
     pub async fn clusters(
@@ -258,12 +317,12 @@ impl Server {
         cluster: &RivvenCluster,
     ) -> Result<Option<RivvenClusterSpec>, Error> {
         let name = cluster.name_any();
-        let sets = Api::<StatefulSet>::namespaced(self.client.clone(), &self.namespace);
+        let sets = self.api::<StatefulSet>();
         if let Some(set) = sets.get_opt(&names::stateful_set(&name)).await? {
             return Ok(accepted(&set, cluster));
         }
         // While the StatefulSet is replaced, as volumes grow, the ConfigMap tells it.
-        let maps = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
+        let maps = self.api::<ConfigMap>();
         let map = maps.get_opt(&names::config_map(&name)).await?;
         Ok(map.and_then(|map| accepted(&map, cluster)))
     }

@@ -2,14 +2,13 @@
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write as _};
-use std::sync::OnceLock;
 
 use anstyle::Style;
 use chrono::{DateTime, Utc};
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
-use crate::server::Target;
+use crate::commands::{self, aimed};
 
 /// The width where nobody says another.
 const WIDTH: usize = 80;
@@ -17,75 +16,10 @@ const WIDTH: usize = 80;
 const WIDEST: usize = 120;
 /// A last column that is narrower than this is better cut by the terminal.
 const LEAST: usize = 16;
+/// A last column that needs more than this is wrapped, not moved to a table of its own.
+const READABLE: usize = 60;
 /// What is said where there is nothing to show.
 pub const NO_CLUSTER: &str = "No Rivven cluster is here.\n";
-
-/// The flags by which the user said where to look.
-#[derive(Debug)]
-struct Flags {
-    /// For the API server.
-    server: String,
-    /// For the namespace.
-    namespace: String,
-}
-
-/// They are the same for all that is printed.
-static FLAGS: OnceLock<Flags> = OnceLock::new();
-
-/// Has every command that is suggested from now on look where this one looks.
-pub fn aim(target: &Target) {
-    let flag =
-        |name: &str, value: Option<&str>| value.map(|value| format!("{name} {} ", quoted(value)));
-    let file = target
-        .kubeconfig
-        .as_ref()
-        .map(|file| file.to_string_lossy());
-    let server = [
-        flag("--kubeconfig", file.as_deref()),
-        flag("--context", target.context.as_deref()),
-    ];
-    let server = server.into_iter().flatten().collect();
-    let namespace = flag("-n", target.namespace.as_deref()).unwrap_or_default();
-    FLAGS.get_or_init(|| Flags { server, namespace });
-}
-
-/// A text whose commands for kubectl have the user's flags.
-pub fn aimed(text: &str) -> String {
-    FLAGS
-        .get()
-        .map_or_else(|| text.to_owned(), |flags| with_flags(text, flags))
-}
-
-fn with_flags(text: &str, flags: &Flags) -> String {
-    let mut parts = text.split("kubectl ");
-    let mut aimed = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        // The plugin takes them after its name only.
-        let (plugin, rest) = part.split_at(if part.starts_with("rivven ") {
-            "rivven ".len()
-        } else {
-            0
-        });
-        let command = rest.split('`').next().unwrap_or_default();
-        let says_where = command
-            .split(' ')
-            .any(|word| matches!(word, "-n" | "--namespace" | "-A"));
-        let namespace = if says_where { "" } else { &flags.namespace };
-        let _ = write!(aimed, "kubectl {plugin}{}{namespace}{rest}", flags.server);
-    }
-    aimed
-}
-
-/// A word as a shell takes it.
-fn quoted(word: &str) -> String {
-    let word = plain(word);
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+=,".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
 
 /// How wide the terminal is, where somebody says it.
 fn columns() -> Option<usize> {
@@ -118,6 +52,26 @@ pub fn print(text: &str) -> std::io::Result<()> {
     let mut out = anstream::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()
+}
+
+/// Prints sentences with [`aimed`] commands. Each line is wrapped, except in a file or a pipe.
+pub fn say(text: &str) -> std::io::Result<()> {
+    let wrap = |line: &str| {
+        let (indent, line) = line.split_at(line.len() - line.trim_start().len());
+        wrapped(indent, line, room())
+    };
+    print(&text.lines().map(wrap).collect::<String>())
+}
+
+/// Prints an error, wrapped on a terminal.
+pub fn complain(error: &str) {
+    let mut out = std::io::stderr();
+    let width = if out.is_terminal() {
+        width()
+    } else {
+        usize::MAX
+    };
+    let _ = out.write_all(wrapped("kubectl rivven: ", &plain(error), width).as_bytes());
 }
 
 /// What somebody wrote into an object, as one line that says what it says and does nothing to the
@@ -155,25 +109,33 @@ pub fn without_links(text: &str) -> String {
 }
 
 /// The text in lines of at most `width`, the first after `first` and the others under it. Its
-/// commands are [`aimed`].
+/// commands are [`aimed`], and can be pasted: each stays on one line, or is continued by `\`.
 pub fn wrapped(first: &str, text: &str, width: usize) -> String {
     let text = aimed(text);
     let indent = first.width();
-    let (mut lines, mut line, mut used) = (String::new(), first.to_owned(), indent);
-    for word in text.split_whitespace() {
-        if used > indent && used + 1 + word.width() > width {
-            lines.push_str(line.trim_end());
-            lines.push('\n');
-            (line, used) = (" ".repeat(indent), indent);
+    let room = width.saturating_sub(indent);
+    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut append = |word: &str, needs: usize, line_end: &str| {
+        if !line.is_empty() && line.width() + 1 + needs > room {
+            lines.push(std::mem::take(&mut line) + line_end);
         }
-        if used > indent {
+        if !line.is_empty() {
             line.push(' ');
-            used += 1;
         }
         line.push_str(word);
-        used += word.width();
+    };
+    for unit in commands::units(&text) {
+        if unit.width() <= room {
+            append(unit, unit.width(), "");
+            continue;
+        }
+        let mut words = unit.split_whitespace();
+        append(words.next().unwrap_or_default(), unit.width(), "");
+        words.for_each(|word| append(word, word.width() + 2, " \\"));
     }
-    lines + line.trim_end() + "\n"
+    lines.push(line);
+    let text = first.to_owned() + &lines.join(&format!("\n{}", " ".repeat(indent)));
+    text.trim_end().to_owned() + "\n"
 }
 
 /// A cell of a table.
@@ -244,7 +206,7 @@ pub fn tables(head: &[&str], rows: &[Vec<Cell>], width: usize) -> String {
         let needs = 2 + widest(head, rows, column);
         // The last one is wrapped.
         let needs = if column + 1 == head.len() {
-            needs.min(2 + LEAST)
+            needs.min(2 + READABLE)
         } else {
             needs
         };
@@ -315,34 +277,18 @@ mod tests {
     }
 
     #[test]
-    fn commands_go_where_the_user_pointed() {
-        let flags = Flags {
-            server: format!("--context {} ", quoted("my $own")),
-            namespace: "-n team ".to_owned(),
-        };
-        for (said, shown) in [
-            (
-                "See `kubectl get pods`.",
-                "See `kubectl --context 'my $own' -n team get pods`.",
-            ),
-            (
-                "kubectl get pods -A -l a=b",
-                "kubectl --context 'my $own' get pods -A -l a=b",
-            ),
-            (
-                "kubectl rivven status x",
-                "kubectl rivven --context 'my $own' -n team status x",
-            ),
-            (
-                "the kubectl-rivven of the release",
-                "the kubectl-rivven of the release",
-            ),
-        ] {
-            assert_eq!(with_flags(said, &flags), shown);
-        }
+    fn wrapped_commands_can_be_pasted() {
         assert_eq!(
-            (quoted("arn:aws:eks:x/y"), quoted("a'b")),
-            ("arn:aws:eks:x/y".to_owned(), r"'a'\''b'".to_owned())
+            wrapped("", "Wait, or see `kubectl get pods`. Then go.", 24),
+            "Wait, or see\n`kubectl get pods`. Then\ngo.\n"
+        );
+        assert_eq!(
+            wrapped(
+                "  ",
+                "run: kubectl annotate rivvencluster x a=b; or wait",
+                24
+            ),
+            "  run:\n  kubectl annotate \\\n  rivvencluster x a=b;\n  or wait\n"
         );
     }
 

@@ -3,6 +3,7 @@
 
 mod ahead;
 mod apply;
+mod clients;
 mod schema;
 mod told;
 
@@ -22,7 +23,9 @@ use rivven_operator::api::{BlockedBy, RivvenCluster};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use crate::server::{Error, Server, Target, typed};
+use crate::name;
+use crate::server::{Error, Server, Target, invalid, typed};
+use crate::status::severity::STOPPED;
 use crate::text::{plain, print, width, without_links, wrapped};
 use ahead::{Event, Outcome};
 use told::{Place, Told};
@@ -32,7 +35,7 @@ const STRONG: Style = Style::new().bold();
 /// What to look at.
 #[derive(Clone, Debug, Args)]
 pub struct PlanArgs {
-    /// File with the changed RivvenCluster; `-` is the standard input.
+    /// The changed RivvenCluster; `-` is the standard input.
     #[arg(short, long, value_name = "FILE")]
     filename: PathBuf,
 }
@@ -104,11 +107,14 @@ fn read(args: &PlanArgs) -> Result<Vec<Value>, Error> {
     Ok(objects)
 }
 
-async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan, Error> {
+/// Where the file's cluster is. No API server has checked the names in it yet.
+fn place<'a>(server: &'a Server, target: &Target, changed: &'a Value) -> Result<Place<'a>, Error> {
     let name = changed["metadata"]["name"]
         .as_str()
         .ok_or_else(|| Error::Usage("metadata.name is missing".to_owned()))?;
-    let own = changed["metadata"]["namespace"].as_str();
+    let own = changed["metadata"]["namespace"]
+        .as_str()
+        .filter(|own| !own.is_empty());
     if let (Some(own), Some(asked)) = (own, &target.namespace)
         && own != asked
     {
@@ -116,10 +122,41 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
             "the file is for namespace {own}, and --namespace says {asked}"
         )));
     }
-    let place = Place {
+    name::object(name).map_err(|why| invalid("metadata.name", name, &why))?;
+    if let Some(own) = own {
+        name::label(own).map_err(|why| invalid("metadata.namespace", own, &why))?;
+    }
+    check_references("spec", &changed["spec"])?;
+    Ok(Place {
         namespace: own.unwrap_or(&server.namespace),
         name,
-    };
+    })
+}
+
+/// Checks the names of the other objects that a spec refers to, which the observer may look up.
+fn check_references(path: &str, value: &Value) -> Result<(), Error> {
+    const REFERENCES: [&str; 4] = ["secretname", "claimname", "storageclassname", "ref.name"];
+    const FREE_TEXT: [&str; 3] = ["annotations", "labels", "nodeselector"];
+    let ends_with = |ends: &[&str]| ends.iter().any(|end| path.to_lowercase().ends_with(end));
+    match value {
+        Value::Object(fields) if !ends_with(&FREE_TEXT) => fields
+            .iter()
+            .try_for_each(|(field, value)| check_references(&format!("{path}.{field}"), value)),
+        // The value is not shown: it may be a secret in place of its name.
+        Value::String(text)
+            if ends_with(&REFERENCES) && !text.is_empty() && !name::is_valid(text) =>
+        {
+            Err(Error::Usage(format!(
+                "invalid {path}: no object can have this name"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan, Error> {
+    let place = place(server, target, changed)?;
+    let name = place.name;
     let unknown = schema::unknown_fields("RivvenCluster", changed);
     if !unknown.is_empty() {
         return Err(Error::Usage(format!(
@@ -214,13 +251,14 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     {
         text.push_str(&wrapped("  Downtime  ", &plain(why), width()));
     }
+    text.push_str(&clients::section(server, running.as_ref(), &after).await);
     text.push_str(&unknown_here(
         &after,
         &told,
         before.is_none(),
         clustering && before.is_some(),
     ));
-    let good = outcome.end.phase == Phase::Ready;
+    let good = is_carried_out(&outcome);
     Ok(Plan { text, good })
 }
 
@@ -291,6 +329,10 @@ fn differ(before: &Value, after: &Value, path: &str, paths: &mut Vec<String>) {
     }
 }
 
+fn is_carried_out(outcome: &Outcome) -> bool {
+    outcome.end.phase == Phase::Ready || outcome.end.reason.as_str() == STOPPED
+}
+
 fn remedy(reason: Reason) -> String {
     wrapped("            → ", &without_links(reason.remedy()), width())
 }
@@ -350,6 +392,9 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
         ));
     }
     let all = match restarts.as_slice() {
+        _ if outcome.end.reason.as_str() == STOPPED => {
+            "No broker runs until spec.stopped is false.".to_owned()
+        }
         _ if stopped => "Every broker stops, and starts again.".to_owned(),
         [] => "No broker restarts.".to_owned(),
         [one] => format!("Broker {one} restarts."),
@@ -361,7 +406,7 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
     if !is_new {
         text.push_str(&wrapped("  Restarts  ", &all, width()));
     }
-    if outcome.end.phase != Phase::Ready {
+    if !is_carried_out(outcome) {
         let first = outcome.end.blocked_by.first();
         let (reason, message) = first
             .map_or((outcome.end.reason, &outcome.end.message), |blocked| {
@@ -388,6 +433,7 @@ fn in_words(step: &Step) -> Option<String> {
             "delete the StatefulSet, but none of its brokers".to_owned()
         }
         Step::Scale { replicas: 0, .. } => "stop every broker".to_owned(),
+        Step::Scale { replicas: 1, .. } => "run 1 broker".to_owned(),
         Step::Scale { replicas, .. } => format!("run {replicas} brokers"),
         Step::AddLearner { ordinal } => format!("let broker {ordinal} join"),
         Step::ChangeVoters { voters } => {

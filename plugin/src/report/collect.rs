@@ -176,6 +176,7 @@ impl Found {
             self.of(kind)
                 .iter()
                 .filter_map(|object| Some(object.pointer(field)?.as_str()?.to_owned()))
+                .filter(|name| crate::name::is_valid(name))
                 .collect()
         };
         let definitions = [

@@ -30,11 +30,12 @@ const LOOK: &str = "Look through it before you share it: what looks like a secre
 #[derive(Clone, Debug, Args)]
 pub struct ReportArgs {
     /// A cluster. Default: all of the namespace.
+    #[arg(value_parser = crate::name::object)]
     name: Option<String>,
-    /// The file. Default: one in this directory, called after the cluster and the time.
+    /// The file. Default: rivven-report-NAME-TIME.zip
     #[arg(short, long, value_name = "FILE.zip")]
     output: Option<PathBuf>,
-    /// How many of the last lines of each log.
+    /// The last lines of each log.
     #[arg(long, value_name = "LINES", default_value_t = 2_000, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     tail: i64,
 }

@@ -1,7 +1,10 @@
 //! `kubectl rivven status`: what is, why, and what to do.
 
 pub mod overview;
+mod pasteable;
 pub mod screen;
+pub mod severity;
+pub mod why;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -26,6 +29,7 @@ const PACE: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
     /// A cluster. Default: all of the namespace.
+    #[arg(value_parser = crate::name::object)]
     name: Option<String>,
     /// The clusters of all namespaces.
     #[arg(short = 'A', long, conflicts_with = "namespace")]
@@ -60,7 +64,7 @@ pub async fn run(args: &StatusArgs, target: &Target) -> Result<ExitCode, Error> 
                     Some(false) => 1,
                     None => 2,
                 };
-                (show(args, &overview)?, code)
+                (show(args, overview)?, code)
             }
             // Who watches waits for the API server to come back.
             Err(error) if args.watch && !before.is_empty() => (format!("{error}\n"), 2),
@@ -77,16 +81,22 @@ pub async fn run(args: &StatusArgs, target: &Target) -> Result<ExitCode, Error> 
     }
 }
 
-fn show(args: &StatusArgs, overview: &Overview) -> Result<String, Error> {
-    match args.output {
-        Some(Format::Json) => Ok(text::json(overview)?),
-        other => Ok(screen::draw(
-            overview,
-            Utc::now(),
-            text::width(),
-            other == Some(Format::Wide),
-        )),
+fn show(args: &StatusArgs, mut overview: Overview) -> Result<String, Error> {
+    if args.output == Some(Format::Json) {
+        return Ok(text::json(&overview)?);
     }
+    pasteable::complete(&mut overview, args.all_namespaces);
+    let wide = args.output == Some(Format::Wide);
+    let mut shown = screen::draw(&overview, Utc::now(), text::width(), wide);
+    if overview.clusters.len() > usize::from(!args.all_namespaces) {
+        shown.push('\n');
+        shown.push_str(&text::wrapped(
+            "",
+            &screen::summary(&overview),
+            text::width(),
+        ));
+    }
+    Ok(shown)
 }
 
 fn print(shown: &str, again: bool) -> std::io::Result<()> {

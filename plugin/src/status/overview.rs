@@ -8,6 +8,10 @@ use rivven_operator::api::{BrokerStatus, RivvenClusterStatus, VolumeStatus};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::severity::{self, CLUSTER_STOPPED, STOPPED, Severity};
+use super::why::Why;
+use crate::backup::last_rehearsal;
+use crate::server::condition;
 use crate::text;
 
 /// Everything that was asked for.
@@ -39,53 +43,11 @@ pub enum Operator {
 impl Operator {
     /// By its pods.
     pub fn of(pods: &[Value]) -> Self {
-        let is_ready = |pod: &Value| {
-            let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
-            conditions
-                .into_iter()
-                .flatten()
-                .any(|one| one["type"] == "Ready" && one["status"] == "True")
-        };
+        let is_ready = |pod| condition(pod, "Ready", "True").is_some();
         match (pods.is_empty(), pods.iter().any(is_ready)) {
             (true, _) => Self::Absent,
             (false, true) => Self::Ready,
             (false, false) => Self::NotReady,
-        }
-    }
-}
-
-/// Why something is as it is, and what to do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Why {
-    /// The code.
-    pub reason: String,
-    /// In words.
-    pub message: String,
-    /// What to do, where this release knows the code.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<String>,
-}
-
-impl Why {
-    fn new(reason: &str, message: &str) -> Self {
-        let known = Reason::ALL.iter().find(|known| known.as_str() == reason);
-        let remedy = known.map(|known| text::without_links(known.remedy()));
-        Self {
-            reason: text::plain(reason),
-            message: text::plain(message),
-            remedy,
-        }
-    }
-
-    /// What is said of an object whose newest spec the operator has not looked at.
-    fn unseen() -> Self {
-        Self {
-            reason: "NotSeenYet".to_owned(),
-            message: "the operator has not looked at the newest spec yet".to_owned(),
-            remedy: Some(
-                "Wait a moment; if it lasts, see whether the operator runs and watches this namespace.".to_owned(),
-            ),
         }
     }
 }
@@ -131,6 +93,24 @@ pub struct Cluster {
     pub backups: Dependents,
     /// Its restores.
     pub restores: Dependents,
+    /// Its rank among many.
+    #[serde(skip)]
+    pub severity: Severity,
+    /// The conditions that are shown even among many clusters.
+    #[serde(skip)]
+    pub urgent: Vec<Why>,
+}
+
+impl Cluster {
+    /// Its namespace and name.
+    pub fn key(&self) -> (String, String) {
+        (self.namespace.clone(), self.name.clone())
+    }
+
+    /// Whether its brokers are stopped on purpose.
+    pub fn is_stopped(&self) -> bool {
+        self.why.reason == STOPPED
+    }
 }
 
 /// A broker.
@@ -194,6 +174,11 @@ pub struct Dependents {
     pub count: usize,
     /// How many of them wait for the cluster, and for nothing else.
     pub waiting: usize,
+    /// How many of them rest because the cluster is stopped. These count as well.
+    pub stopped: usize,
+    /// Of backups: when a rehearsal last succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_rehearsal: Option<DateTime<Utc>>,
     /// Those that are not as they should be.
     pub not_well: Vec<Dependent>,
 }
@@ -330,12 +315,7 @@ fn attention(object: &Value, said: &Why) -> Vec<Why> {
         is_as_it_should_be(of("type"), of("status")) == Some(false)
     };
     let all = conditions.into_iter().flatten().filter(needs);
-    let all = all.map(|c| {
-        Why::new(
-            c["reason"].as_str().unwrap_or_default(),
-            c["message"].as_str().unwrap_or_default(),
-        )
-    });
+    let all = all.map(Why::of_condition);
     all.filter(|why| why.reason != said.reason).collect()
 }
 
@@ -358,14 +338,13 @@ fn cluster(object: &Value, dependents: [Dependents; 4]) -> Cluster {
     };
     let phase = field(object, "/status/phase").map(text::plain);
     let attention = attention(object, &why);
-    let accepted = status
-        .conditions
-        .iter()
-        .all(|c| c.type_ != "SpecAccepted" || c.status == "True");
-    let well = phase.as_deref() == Some("Ready")
-        && is_seen(object)
-        && accepted
-        && dependents.iter().all(Dependents::are_well);
+    let is_settled = is_seen(object) && dependents.iter().all(Dependents::are_well);
+    let severity = Severity::of(object, is_settled);
+    let urgent = [severity::loss(object), severity::refusal(object)];
+    let urgent = urgent.into_iter().flatten().map(Why::of_condition);
+    let urgent = urgent
+        .filter(|urgent| urgent.reason != why.reason)
+        .collect();
     let [topics, connects, backups, restores] = dependents;
     let since = status
         .conditions
@@ -390,7 +369,9 @@ fn cluster(object: &Value, dependents: [Dependents; 4]) -> Cluster {
     Cluster {
         namespace: string(object, "/metadata/namespace"),
         name: string(object, "/metadata/name"),
-        well,
+        well: severity.is_intended(),
+        severity,
+        urgent,
         phase,
         since,
         why,
@@ -467,7 +448,7 @@ fn step(name: &str, on: &str) -> String {
     match name {
         "RestartPod" => format!("restart broker {on}"),
         "ExpandVolume" => format!("enlarge volume {on}"),
-        "OrphanStatefulSet" => "replace the StatefulSet around the running brokers".to_owned(),
+        "OrphanStatefulSet" => "replace the StatefulSet".to_owned(),
         other => format!("{other} {on}"),
     }
 }
@@ -485,6 +466,11 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
         of.count += 1;
         let phase = field(object, "/status/phase").map(text::plain);
         let why = why(object);
+        of.last_rehearsal = of.last_rehearsal.max(last_rehearsal(object));
+        if why.reason == CLUSTER_STOPPED {
+            of.stopped += 1;
+            continue;
+        }
         let refused = attention(object, &Why::default());
         // Refused in part: it is Ready for what it was before.
         let worst = if phase.as_deref() == Some("Ready") && is_seen(object) {

@@ -5,13 +5,20 @@ use std::fmt::Write;
 use anstyle::{AnsiColor, Style};
 use chrono::{DateTime, Utc};
 
-use super::overview::{Broker, Cluster, Dependent, Dependents, Operator, Overview, Why};
-use crate::text::{Cell, NO_CLUSTER, age, count, table, wrapped};
+use super::overview::{Broker, Cluster, Dependent, Dependents, Operator, Overview};
+use super::severity::Severity;
+use super::why::Why;
+use crate::text::{Cell, NO_CLUSTER, age, count, table, tables, wrapped};
 
 /// How many of a kind are named before the rest is counted.
 const NAMED: usize = 3;
 /// How many clusters that are well have a row of their own.
 const WELL: usize = 12;
+
+/// How many clusters the closing line names.
+const SUMMARIZED: usize = 10;
+/// The room that 80 columns leave for what a broker waits for.
+const WAITS_WIDTH: usize = 36;
 
 const STRONG: Style = Style::new().bold();
 
@@ -62,6 +69,67 @@ pub fn draw(overview: &Overview, now: DateTime<Utc>, width: usize, wide: bool) -
     screen
 }
 
+/// The closing line, which stays on the screen when the rest has scrolled away.
+pub fn summary(overview: &Overview) -> String {
+    let those = |worst: Severity, one: &str, many: &str| {
+        let clusters = by_severity(&overview.clusters)
+            .into_iter()
+            .filter(|cluster| cluster.severity <= worst);
+        let mut names: Vec<String> = clusters
+            .map(|one| format!("{}/{}", one.namespace, one.name))
+            .collect();
+        let number = names.len();
+        if number > SUMMARIZED {
+            names.truncate(SUMMARIZED);
+            names.push(format!("and {} more", number - SUMMARIZED));
+        }
+        let what = if number == 1 { one } else { many };
+        (number > 0).then(|| format!("{} {what}: {}", count(number, "cluster"), names.join(", ")))
+    };
+    let line = those(
+        Severity::TakesNoRecords,
+        "takes no records",
+        "take no records",
+    )
+    .or_else(|| {
+        those(
+            Severity::LostRecords,
+            "has lost records",
+            "have lost records",
+        )
+    })
+    .or_else(|| those(Severity::Unsettled, "needs attention", "need attention"))
+    .unwrap_or_else(|| match overview.others.len() {
+        0 => "No cluster needs attention.".to_owned(),
+        others => format!(
+            "No cluster needs attention, but see {} above.",
+            count(others, "other object")
+        ),
+    });
+    match overview.operator {
+        Operator::Ready | Operator::Unknown => line,
+        Operator::NotReady | Operator::Absent => {
+            format!("No operator is ready. Last known: {line}")
+        }
+    }
+}
+
+/// The worst first. Of equals, one that broke comes before one that is starting.
+fn by_severity(clusters: &[Cluster]) -> Vec<&Cluster> {
+    let mut sorted: Vec<&Cluster> = clusters.iter().collect();
+    sorted.sort_by_key(|cluster| (cluster.severity, state(cluster) != "Degraded"));
+    sorted
+}
+
+/// The phase, or what the cluster's owner has asked for instead.
+fn state(cluster: &Cluster) -> &str {
+    if cluster.is_stopped() || cluster.severity == Severity::Paused {
+        &cluster.why.reason
+    } else {
+        cluster.phase.as_deref().unwrap_or("new")
+    }
+}
+
 /// What is said, and what to do.
 fn explained(first: &str, why: &Why, width: usize) -> String {
     let mut text = if why.message.is_empty() {
@@ -69,11 +137,9 @@ fn explained(first: &str, why: &Why, width: usize) -> String {
     } else {
         wrapped(first, &why.message, width)
     };
-    if let Some(remedy) = why
-        .remedy
-        .as_ref()
-        .filter(|remedy| !remedy.starts_with("Nothing to do"))
-    {
+    if let Some(remedy) = why.remedy.as_ref().filter(|remedy| {
+        !remedy.starts_with("Nothing to do") && !why.message.contains(remedy.trim_end_matches('.'))
+    }) {
         text.push_str(&wrapped(
             &format!("{}→ ", " ".repeat(first.chars().count())),
             remedy,
@@ -84,19 +150,20 @@ fn explained(first: &str, why: &Why, width: usize) -> String {
 }
 
 fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
-    let phase = cluster.phase.as_deref().unwrap_or("new");
+    let phase = state(cluster);
     let badge = badge(phase);
     let mut screen = format!(
         "{STRONG}{}{STRONG:#} in {}  {badge} {phase} {badge:#}",
         cluster.name, cluster.namespace
     );
     // Mostly the message says it too.
-    if let Some(ready) = cluster
-        .ready
-        .as_ref()
-        .filter(|_| !cluster.why.message.contains("brokers ready"))
-    {
-        let _ = write!(screen, "  {ready} brokers ready");
+    if let Some(ready) = cluster.ready.as_ref().filter(|_| {
+        !cluster.is_stopped()
+            && !["broker ready", "brokers ready"]
+                .iter()
+                .any(|words| cluster.why.message.contains(words))
+    }) {
+        let _ = write!(screen, "  {ready} ready");
     }
     if cluster.since.is_some() {
         let _ = write!(screen, "  since {}", age(cluster.since, now));
@@ -104,7 +171,11 @@ fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
     screen.push('\n');
     screen.push_str(&explained("  ", &cluster.why, width));
     if !cluster.brokers.is_empty() {
-        let rows: Vec<_> = cluster.brokers.iter().map(broker).collect();
+        let rows: Vec<_> = cluster
+            .brokers
+            .iter()
+            .map(|one| broker(one, &cluster.why))
+            .collect();
         screen.push('\n');
         screen.push_str(&table(
             2,
@@ -146,13 +217,25 @@ fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
         }
         screen.push_str(title);
         screen.push_str(&tally(of));
+        if title.contains("Backups") && of.count > 0 {
+            let _ = match of.last_rehearsal {
+                Some(_) => write!(screen, ", rehearsed {} ago", age(of.last_rehearsal, now)),
+                None => write!(screen, ", never rehearsed"),
+            };
+        }
         screen.push('\n');
         screen.push_str(&dependents(&of.not_well, &cluster.namespace, width));
     }
     screen
 }
 
-fn broker(broker: &Broker) -> Vec<Cell> {
+fn broker(broker: &Broker, shown: &Why) -> Vec<Cell> {
+    let waits = match &broker.waits_for {
+        Some(why) if why.message.len() > WAITS_WIDTH && shown.message.contains(&why.message) => {
+            &why.reason
+        }
+        _ => broker.waits(),
+    };
     let text = |value: &Option<String>| Cell::from(value.as_deref().unwrap_or("-"));
     let name = if broker.leader {
         format!("{} leads", broker.ordinal)
@@ -169,11 +252,14 @@ fn broker(broker: &Broker) -> Vec<Cell> {
         text(&broker.version),
         broker.disk().into(),
         broker.restarts.to_string().into(),
-        broker.waits().into(),
+        waits.into(),
     ]
 }
 
 fn tally(of: &Dependents) -> String {
+    if of.count > 0 && of.count == of.waiting + of.stopped {
+        return format!("{} waiting for the cluster", of.count);
+    }
     let some = |number: usize, what: &str| {
         if number == 0 {
             String::new()
@@ -185,18 +271,33 @@ fn tally(of: &Dependents) -> String {
         "{}{}{}",
         of.count,
         some(of.not_well.len(), "not well"),
-        some(of.waiting, "waiting for the cluster")
+        some(of.waiting + of.stopped, "waiting for the cluster")
     )
+}
+
+/// For a table: `3`, or `1/3` if only one of three is well.
+fn share(of: &Dependents) -> String {
+    match of.not_well.len() + of.waiting {
+        0 => of.count.to_string(),
+        not_well => format!("{}/{}", of.count - not_well, of.count),
+    }
 }
 
 /// Those that are not well, by what is to be done about it.
 fn dependents(all: &[Dependent], home: &str, width: usize) -> String {
-    let mut reasons: Vec<&str> = all.iter().map(|one| one.why.reason.as_str()).collect();
+    // The commands of a remedy differ by namespace.
+    let mut reasons: Vec<_> = all
+        .iter()
+        .map(|one| (&one.why.reason, &one.why.remedy))
+        .collect();
     reasons.sort_unstable();
     reasons.dedup();
     let mut screen = String::new();
-    for reason in reasons {
-        let alike: Vec<&Dependent> = all.iter().filter(|one| one.why.reason == reason).collect();
+    for (reason, remedy) in reasons {
+        let alike: Vec<&Dependent> = all
+            .iter()
+            .filter(|one| (&one.why.reason, &one.why.remedy) == (reason, remedy))
+            .collect();
         for one in alike.iter().take(NAMED) {
             let whose = if one.namespace == home {
                 one.name.clone()
@@ -227,14 +328,16 @@ fn dependents(all: &[Dependent], home: &str, width: usize) -> String {
 }
 
 fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) -> String {
-    let (well, not_well): (Vec<&Cluster>, Vec<&Cluster>) =
-        clusters.iter().partition(|cluster| cluster.well);
-    let shown = if wide {
+    let (well, notable): (Vec<&Cluster>, Vec<&Cluster>) = by_severity(clusters)
+        .into_iter()
+        .partition(|cluster| cluster.severity == Severity::Well);
+    // A line about one more cluster would take the room of its row.
+    let shown = if wide || well.len() == WELL + 1 {
         well.len()
     } else {
         well.len().min(WELL)
     };
-    let rows: Vec<Vec<Cell>> = not_well
+    let rows: Vec<Vec<Cell>> = notable
         .iter()
         .chain(&well[..shown])
         .map(|cluster| row(cluster, now))
@@ -242,15 +345,15 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
     let head = [
         "CLUSTER", "PHASE", "READY", "VERSION", "TOPICS", "CONNECTS", "SINCE",
     ];
-    let mut screen = table(0, &head, &rows, width);
+    let mut screen = tables(&head, &rows, width);
     if shown < well.len() {
         let _ = writeln!(
             screen,
-            "and {} that are well; -o wide shows all",
-            count(well.len() - shown, "other")
+            "and {} more that are well; -o wide shows all",
+            well.len() - shown
         );
     }
-    for cluster in &not_well {
+    for cluster in notable.iter().filter(|cluster| !cluster.well) {
         let _ = write!(
             screen,
             "\n{STRONG}{}/{}{STRONG:#}\n",
@@ -258,6 +361,11 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
         );
         if cluster.phase.as_deref() != Some("Ready") || cluster.why.reason != "AsWanted" {
             screen.push_str(&explained("  ", &cluster.why, width));
+        }
+        // The row may say Ready, so the reason says what is wrong.
+        for why in &cluster.urgent {
+            let _ = writeln!(screen, "  {}:", why.reason);
+            screen.push_str(&explained("  ", why, width));
         }
         for of in [
             &cluster.topics,
@@ -272,7 +380,7 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
 }
 
 fn row(cluster: &Cluster, now: DateTime<Utc>) -> Vec<Cell> {
-    let phase = cluster.phase.as_deref().unwrap_or("new");
+    let phase = state(cluster);
     vec![
         format!("{}/{}", cluster.namespace, cluster.name).into(),
         // Among many, those stand out that are not well.
@@ -286,8 +394,8 @@ fn row(cluster: &Cluster, now: DateTime<Utc>) -> Vec<Cell> {
         ),
         cluster.ready.as_deref().unwrap_or("-").into(),
         cluster.version.as_deref().unwrap_or("-").into(),
-        tally(&cluster.topics).into(),
-        tally(&cluster.connects).into(),
+        share(&cluster.topics).into(),
+        share(&cluster.connects).into(),
         age(cluster.since, now).into(),
     ]
 }

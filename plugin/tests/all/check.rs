@@ -83,7 +83,7 @@ fn checks_of_an_unreconciled_cluster_are_unknown() {
     for point in [
         "Expired records are deleted",
         "The version is named",
-        "Clients log in",
+        "Clients present a certificate",
     ] {
         assert!(said.contains(&format!("[?] {point}")), "{said}");
     }
@@ -104,12 +104,50 @@ async fn where_no_broker_runs_nothing_is_said_of_brokers() {
     let said = Terminal::at(&world.sim).run("check x");
     assert_eq!(said.code, 1);
     for point in [
-        "Brokers are in different zones",
-        "Each broker has a node of its own",
+        "Brokers request CPU and memory, and memory has a limit",
         "Kubernetes probes the brokers",
     ] {
-        let words =
-            format!("[?] {point}\n    → No broker runs: kubectl rivven status tells why.\n");
+        let words = format!("[?] {point}\n    → No broker runs. See why: kubectl rivven status\n");
         assert!(said.out.contains(&words), "{}", said.out);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_broker_passes_until_its_disk_fills() {
+    let mut world = World::<Fleet>::new(1);
+    world.start(|_| {});
+    let mut file = cluster(&json!({
+        "replicas": 1, "version": "0.0.22", "networkPolicy": { "monitoringFrom": ["monitoring"] },
+        "storage": { "size": "100Gi", "deleteExpired": "AllTopics" },
+        "resources": { "requests": { "cpu": "1", "memory": "1Gi" }, "limits": { "memory": "1Gi" } },
+    }));
+    world.sim.apply(file.clone());
+    crate::support::ready(&world, 1).await.unwrap();
+    world.stop();
+    file["spec"]["tls"] =
+        json!({ "enabled": true, "certSecretName": "own", "clientCaSecretName": "clients" });
+    world
+        .sim
+        .edit("statefulsets.apps", "default", "rivven-x", |set| {
+            set["metadata"]["annotations"]["rivven.io/accepted-spec"] =
+                json!(file["spec"].to_string());
+        });
+    world.sim.apply(file);
+    // It has the cluster's label and no probes, but is no broker.
+    world.sim.apply(json!({
+        "apiVersion": "v1", "kind": "Pod", "spec": { "containers": [{ "name": "rivven", "image": "i" }] },
+        "metadata": { "name": "rivven-x-restore-abcde", "labels": { "rivven.io/cluster": "x" } },
+    }));
+    let terminal = Terminal::at(&world.sim);
+    for (used, open) in [("35%", 0), ("90%", 1)] {
+        world
+            .sim
+            .edit("rivvenclusters.rivven.io", "default", "x", |cluster| {
+                cluster["status"]["brokers"][0]["volume"]["used"] = json!(used);
+            });
+        terminal.run("check x").assert(
+            open,
+            &[&format!("{open} open"), &format!("uses {used} of 100Gi")],
+        );
     }
 }

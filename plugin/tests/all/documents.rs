@@ -44,8 +44,8 @@ async fn the_manual_works_as_it_stands() {
     let log = world.sim.log().of(crate::terminal::USER);
     assert_eq!(
         log.writes().0.len(),
-        4,
-        "restart, restart of one, pause, resume"
+        6,
+        "restart, restart of one, pause, resume, stop, start"
     );
     let complete = |words: &str| {
         terminal
@@ -67,4 +67,24 @@ async fn the_manual_works_as_it_stands() {
         ("json\n:4\n".to_owned(), "orders\n:4\n".to_owned())
     );
     assert!(complete("restart orders --b").starts_with("--broker\t"));
+}
+
+#[test]
+fn every_command_is_in_the_manual_and_its_help_fits_80_columns() {
+    let terminal = Terminal::at(&rivven_sim::Sim::new(1));
+    let help = terminal.run("--help");
+    let lines = help
+        .out
+        .lines()
+        .skip_while(|line| *line != "Commands:")
+        .skip(1);
+    let commands = lines.map_while(|line| line.split_whitespace().next());
+    for command in commands.filter(|command| *command != "help").chain([""]) {
+        assert!(MANUAL.contains(&format!("`{command}")), "{command}");
+        for flag in ["-h", "--help"] {
+            terminal
+                .run(&format!("{command} {flag}"))
+                .assert(0, &["Usage"]);
+        }
+    }
 }

@@ -11,9 +11,9 @@ use serde_json::json;
 fn logging() -> Terminal {
     let sim = Sim::new(1);
     for ordinal in 0..2 {
-        let container = json!({ "name": "rivven", "image": "rivven:0.1.0" });
+        let containers = ["rivven", "tls-proxy"].map(|name| json!({ "name": name, "image": name }));
         sim.apply(json!({
-            "apiVersion": "v1", "kind": "Pod", "spec": { "containers": [container] },
+            "apiVersion": "v1", "kind": "Pod", "spec": { "containers": containers },
             "metadata": { "name": format!("rivven-x-{ordinal}"), "labels": { "rivven.io/cluster": "x" } },
         }));
     }
@@ -81,4 +81,35 @@ fn follow_prints_each_line_once() {
     assert_eq!(lines.next().unwrap(), "1 | fourth");
     following.kill().unwrap();
     following.wait().unwrap();
+}
+
+#[test]
+fn long_lines_are_wrapped_between_words_except_in_a_pipe() {
+    let terminal = logging();
+    let line = format!("{}{}", "connection refused ".repeat(9), "é".repeat(100));
+    terminal.log("rivven-x-1", &format!("2026-01-01T00:00:02Z {line}\n"));
+    let wrapped = terminal.run("logs x");
+    wrapped.assert(0, &[]);
+    assert_eq!(
+        ["connection", "refused", "é"].map(|word| wrapped.out.matches(word).count()),
+        [9, 9, 100]
+    );
+    let piped = crate::terminal::said(terminal.command("logs x").env_remove("COLUMNS"));
+    assert!(piped.out.contains(&line));
+}
+
+#[test]
+fn the_log_of_the_tls_proxy_is_shown_on_request() {
+    let terminal = logging();
+    terminal.log(
+        "rivven-x-0/tls-proxy",
+        "2026-01-01T00:00:02Z handshake failed\n",
+    );
+    assert!(!terminal.run("logs x").out.contains("handshake"));
+    terminal
+        .run("logs x -c tls-proxy")
+        .assert(0, &["0 | handshake failed"]);
+    terminal
+        .run("logs x -c other")
+        .assert(2, &["no container other"]);
 }

@@ -11,12 +11,17 @@
 mod support;
 mod terminal;
 
+mod all_namespaces;
 mod check;
+mod dashboard;
 mod documents;
 mod logs;
 mod names;
 mod nodes;
 mod plan;
+mod proxy;
 mod raft;
+mod rehearse;
 mod report;
+mod requests;
 mod status;

@@ -47,3 +47,37 @@ fn a_wrong_name_is_told_with_the_right_ones() {
         "nothing was sent"
     );
 }
+
+#[test]
+fn an_invalid_name_reaches_no_request() {
+    let sim = model();
+    let terminal = Terminal::at(&sim);
+    let commands = "status nodes raft check logs dashboard report restart pause resume stop start backup verify restore rehearse rebuild";
+    let flags = [
+        "restore b --into",
+        "rehearse x --backup",
+        "logs x -c",
+        "backups -n",
+    ];
+    for name in ["a,b", "Nuë", "../x", "x?y", &"a".repeat(254)] {
+        for command in commands.split(' ').chain(flags) {
+            terminal
+                .run(&format!("{command} {name}"))
+                .assert(2, &["invalid", "a-z"]);
+        }
+        for field in [
+            "metadata.name",
+            "metadata.namespace",
+            "spec.storage.storageClassName",
+        ] {
+            let mut file = cluster(&json!({}));
+            *field.split('.').fold(&mut file, |part, key| &mut part[key]) = json!(name);
+            terminal.file("x.yaml", &file.to_string());
+            terminal
+                .run("plan -f x.yaml")
+                .assert(2, &[&format!("invalid {field}")]);
+        }
+        terminal.run(&format!("__complete -n {name} status x"));
+    }
+    assert_eq!(sim.log().of(crate::terminal::USER).0.len(), 0);
+}

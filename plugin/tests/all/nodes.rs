@@ -98,6 +98,6 @@ fn a_cluster_without_brokers_says_where_to_look() {
     let said = terminal.run("nodes");
     assert_eq!(
         (said.code, said.out.as_str()),
-        (1, "x has no broker: kubectl rivven status x tells why.\n")
+        (1, "x has no broker. See why: kubectl rivven status x\n")
     );
 }

@@ -357,3 +357,16 @@ async fn the_right_to_view_is_enough_and_what_is_missing_is_told() {
         "kubectl rivven: no RivvenCluster is in namespace kube-system\n"
     );
 }
+
+#[test]
+fn the_log_of_the_tls_proxy_is_included() {
+    let sim = crate::status::model();
+    sim.apply(cluster(&json!({ "replicas": 1 })));
+    let containers = ["rivven", "tls-proxy"].map(|name| json!({ "name": name, "image": name }));
+    let metadata = json!({ "name": "rivven-x-0", "labels": rivven_operator::names::labels("x") });
+    sim.apply(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": { "containers": containers } }));
+    let terminal = Terminal::at(&sim);
+    terminal.log("rivven-x-0/tls-proxy", "handshake failed");
+    terminal.run("report x -o r.zip").assert(0, &[]);
+    assert!(opened(&terminal.read("r.zip"))["logs/rivven-x-0/tls-proxy.log"].contains("handshake"));
+}

@@ -69,7 +69,7 @@ async fn a_rollout_on_one_screen() {
 }
 
 /// As the operator writes them: the kind and name of the object, its spec, its phase and why.
-fn told(
+pub fn told(
     kind: &str,
     (namespace, name): (&str, &str),
     spec: &Value,
@@ -88,7 +88,7 @@ fn told(
 }
 
 /// Objects with statuses, without an operator.
-fn put(sim: &Sim, objects: Vec<Value>) {
+pub fn put(sim: &Sim, objects: Vec<Value>) {
     for object in objects {
         let of = |field: &str| object["metadata"][field].as_str().unwrap().to_owned();
         let resource = format!(

@@ -7,13 +7,15 @@
     reason = "tests"
 )]
 
+mod forward;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write, read_to_string};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -43,7 +45,11 @@ pub fn operator(sim: &Sim) {
 /// A terminal of somebody whose kubeconfig names the model.
 pub struct Terminal {
     home: TempDir,
-    /// What the containers log, by pod: the model has no logs.
+    /// The address of the model.
+    pub server: SocketAddr,
+    /// Where port-forwards lead.
+    forwarded: Arc<OnceLock<SocketAddr>>,
+    /// What the containers log, by `POD` or `POD/CONTAINER`: the model has no logs.
     logs: Logs,
     /// Where paths begin that this user may not read.
     forbidden: Arc<Mutex<Vec<String>>>,
@@ -64,6 +70,52 @@ pub struct Said {
     pub err: String,
 }
 
+impl Said {
+    /// Checks the exit code, the width of the output, and that it has these phrases on any lines.
+    #[track_caller]
+    pub fn assert(&self, code: i32, phrases: &[&str]) {
+        let all = format!("{}{}", self.out, self.err);
+        assert_eq!(self.code, code, "{all}");
+        assert_eq!(
+            self.out.lines().find(|line| line.chars().count() > 80),
+            None
+        );
+        let words = all.split_whitespace().collect::<Vec<_>>().join(" ");
+        for phrase in phrases {
+            assert!(words.contains(phrase), "{phrase}: {all}");
+        }
+    }
+}
+
+/// A command in the background. It ends with the test.
+pub struct Running(pub Child);
+
+impl Running {
+    pub fn finish(&mut self) -> Said {
+        Said {
+            out: read_to_string(self.0.stdout.take().unwrap()).unwrap(),
+            err: read_to_string(self.0.stderr.take().unwrap()).unwrap(),
+            code: self.0.wait().unwrap().code().unwrap_or(-1),
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+/// Reads an HTTP request that has no body.
+pub fn request_head(stream: impl Read) -> String {
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    lines
+        .take_while(|line| !line.is_empty())
+        .map(|line| line + "\n")
+        .collect()
+}
+
 impl Terminal {
     /// Serves the model at a port of this machine, on a thread of its own: a test may wait for a
     /// command.
@@ -75,6 +127,8 @@ impl Terminal {
             Arc::<Mutex<Vec<String>>>::default(),
         );
         let (logged, closed) = (logs.clone(), forbidden.clone());
+        let forwarded = Arc::<OnceLock<SocketAddr>>::default();
+        let target = forwarded.clone();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -87,19 +141,27 @@ impl Terminal {
                 loop {
                     let (stream, _) = listener.accept().await.unwrap();
                     let (client, logged, closed) = (client.clone(), logged.clone(), closed.clone());
+                    let target = target.clone();
                     let answer = service_fn(move |request: http::Request<Incoming>| {
                         let client = client.clone();
                         let path = request.uri().path().to_owned();
                         let before = request.uri().query().is_some_and(|query| query.contains("previous=true"));
                         let pod = path.strip_suffix("/log").and_then(|path| path.rsplit('/').next());
                         let log = pod.map(|pod| if before { previous(pod) } else { pod.to_owned() });
-                        let log = log.map(|log| logged.lock().unwrap().get(&log).cloned().unwrap_or_default());
+                        let mut query = request.uri().query().unwrap_or_default().split('&');
+                        let container = query.find_map(|pair| pair.strip_prefix("container=")).unwrap_or_default();
+                        let read = |log: &str| logged.lock().unwrap().get(log).cloned();
+                        let log = log.map(|log| read(&format!("{log}/{container}")).or(read(&log)).unwrap_or_default());
+                        let target = target.get().copied().filter(|_| path.ends_with("/portforward"));
                         let is_closed = closed.lock().unwrap().iter().any(|closed| path.starts_with(closed));
                         async move {
                             if is_closed {
                                 let refusal = json!({ "kind": "Status", "status": "Failure", "code": 403, "reason": "Forbidden", "message": format!("{path} is forbidden") });
                                 let body = Body::from(refusal.to_string().into_bytes());
                                 return Ok(http::Response::builder().status(403).body(body).unwrap());
+                            }
+                            if let Some(target) = target {
+                                return Ok(forward::accept(request, target));
                             }
                             if let Some(log) = log {
                                 let code = if log == NO_ANSWER { 500 } else { 200 };
@@ -115,22 +177,24 @@ impl Terminal {
                         }
                     });
                     tokio::spawn(
-                        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), answer),
+                        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), answer).with_upgrades(),
                     );
                 }
             });
         });
         let home = TempDir::new().unwrap();
+        let server = told.recv().unwrap();
         let config = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: test\n\
-             clusters: [{{ name: model, cluster: {{ server: 'http://{}' }} }}]\nusers: [{{ name: me, user: {{}} }}]\n\
+             clusters: [{{ name: model, cluster: {{ server: 'http://{server}' }} }}]\nusers: [{{ name: me, user: {{}} }}]\n\
              contexts:\n- {{ name: test, context: {{ cluster: model, user: me }} }}\n\
              - {{ name: elsewhere, context: {{ cluster: model, user: me, namespace: elsewhere }} }}\n",
-            told.recv().unwrap()
         );
         std::fs::write(home.path().join("config"), config).unwrap();
         Self {
             home,
+            server,
+            forwarded,
             logs,
             forbidden,
         }
@@ -179,6 +243,22 @@ impl Terminal {
         command
     }
 
+    /// Port-forwards lead to this address from now on.
+    pub fn forward_to(&self, address: SocketAddr) {
+        self.forwarded.set(address).unwrap();
+    }
+
+    /// Runs it in the background.
+    pub fn start(&self, arguments: &str) -> Running {
+        Running(
+            self.command(arguments)
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        )
+    }
+
     /// Runs it to its end.
     pub fn run(&self, arguments: &str) -> Said {
         said(&mut self.command(arguments))
@@ -218,7 +298,7 @@ impl Terminal {
     }
 }
 
-fn said(command: &mut Command) -> Said {
+pub fn said(command: &mut Command) -> Said {
     let output = command.stdin(Stdio::null()).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     Said {

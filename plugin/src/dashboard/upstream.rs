@@ -1,0 +1,147 @@
+//! Requests to a broker's HTTP port, through the API server's port-forward.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::{Request, Response};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Bytes;
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use kube::{Api, ResourceExt};
+use rivven_operator::names;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::brokers;
+use crate::server::{Error, Server};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The data of 10 000 topics take about 2 MiB.
+const MAX_BYTES: usize = 64 << 20;
+/// The container that serves TLS for a broker that cannot.
+const TLS_PROXY: &str = "tls-proxy";
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// A broker, and what it takes to ask it.
+pub struct Upstream {
+    pods: Api<Pod>,
+    pod: String,
+    token: String,
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+impl Upstream {
+    /// Reads the token of the cluster, and its CA if the broker serves TLS.
+    pub async fn find(server: &Server, cluster: &str, ordinal: u32) -> Result<Self, Error> {
+        let pod = brokers::pod(server, cluster, ordinal).await?;
+        let secret = names::auth_secret(cluster);
+        let data = server.api::<Secret>().get(&secret).await?.data;
+        let token = data
+            .and_then(|mut data| String::from_utf8(data.remove(names::TOKEN_KEY)?.0).ok())
+            .ok_or_else(|| Error::Usage(format!("Secret {secret} has no token")))?;
+        let tls = if serves_tls(&pod) {
+            let name = names::config_map(cluster);
+            let map = server.api::<ConfigMap>().get(&name).await?;
+            let host = names::host(cluster, &server.namespace, ordinal, "");
+            Some(
+                tls(&map, &host)
+                    .map_err(|error| Error::Usage(format!("ConfigMap {name}: {error}")))?,
+            )
+        } else {
+            None
+        };
+        Ok(Self {
+            pods: server.api(),
+            pod: pod.name_any(),
+            token: token.trim().to_owned(),
+            tls,
+        })
+    }
+
+    /// Each request has its own connection, so the page recovers when the broker has restarted.
+    pub async fn get(&self, path: &str) -> Result<Response<Bytes>, String> {
+        let response = timeout(TIMEOUT, self.forward(path)).await;
+        response
+            .unwrap_or_else(|_| Err("it does not answer".into()))
+            .map_err(|error| format!("pod {} cannot be asked: {error}", self.pod))
+    }
+
+    async fn forward(&self, path: &str) -> Result<Response<Bytes>, Failure> {
+        let request = Request::get(path)
+            .header(HOST, &self.pod)
+            .header(AUTHORIZATION, format!("Bearer {}", self.token))
+            .body(Empty::new())?;
+        let forwarder = self.pods.portforward(&self.pod, &[names::API_PORT]).await;
+        let mut forwarder = forwarder.map_err(Error::from)?;
+        let stream = forwarder
+            .take_stream(names::API_PORT)
+            .ok_or("its port was not forwarded")?;
+        match &self.tls {
+            Some((connector, name)) => {
+                send(connector.connect(name.clone(), stream).await?, request).await
+            }
+            None => send(stream, request).await,
+        }
+    }
+}
+
+/// Of the response's headers only the content type is kept: no cookie, redirect or CORS rule.
+async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Empty<Bytes>>,
+) -> Result<Response<Bytes>, Failure> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, MAX_BYTES).collect().await?.to_bytes();
+    let mut response = Response::builder().status(head.status);
+    if let Some(kind) = head.headers.get(CONTENT_TYPE) {
+        response = response.header(CONTENT_TYPE, kind);
+    }
+    Ok(response.body(body)?)
+}
+
+/// The pod decides, because a change of `spec.tls` may still wait for a maintenance window.
+fn serves_tls(pod: &Pod) -> bool {
+    pod.annotations().contains_key(names::CERTIFICATE_HASH)
+        || brokers::container(pod, TLS_PROXY).is_some()
+}
+
+/// `host` lacks the cluster domain, which is a setting of the operator. It is taken from the
+/// certificate that the operator has checked and published.
+fn tls(map: &ConfigMap, host: &str) -> Result<(TlsConnector, ServerName<'static>), Failure> {
+    let file = |key: &str| {
+        let text = map.data.as_ref().and_then(|data| data.get(key));
+        text.map(String::as_bytes)
+            .ok_or_else(|| format!("{key} is missing, but the broker still serves TLS"))
+    };
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(file(names::AUTHORITIES_KEY)?) {
+        roots.add(root?)?;
+    }
+    let certificate = CertificateDer::from_pem_slice(file(names::CERTIFICATE_KEY)?)?;
+    let certificate =
+        webpki::EndEntityCert::try_from(&certificate).map_err(|error| error.to_string())?;
+    let wildcard = format!("*{}", host.trim_start_matches(|c| c != '.'));
+    let domain = certificate
+        .valid_dns_names()
+        .find_map(|name| name.strip_prefix(host).or(name.strip_prefix(&wildcard)))
+        .ok_or_else(|| format!("the certificate is not for {host}"))?;
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+    Ok((
+        Arc::new(config).into(),
+        format!("{host}{domain}").try_into()?,
+    ))
+}

@@ -1,0 +1,223 @@
+//! The clients that must change when TLS or mutual TLS is turned on or off.
+
+use kube::ResourceExt;
+use kube::api::ListParams;
+use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
+use rivven_operator::names;
+use serde_json::Value;
+
+use crate::server::{Error, Server, name_of};
+use crate::text::{plain, width, wrapped};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Plaintext,
+    Tls,
+    Mutual,
+}
+
+impl Mode {
+    fn of(spec: &RivvenClusterSpec) -> Self {
+        match (spec.tls.enabled, &spec.tls.client_ca_secret_name) {
+            (false, _) => Self::Plaintext,
+            (true, None) => Self::Tls,
+            (true, Some(_)) => Self::Mutual,
+        }
+    }
+}
+
+/// The section of a plan about clients, if the change concerns them.
+pub async fn section(
+    server: &Server,
+    running: Option<&RivvenCluster>,
+    after: &RivvenCluster,
+) -> String {
+    let before = running.map(|running| Mode::of(&running.spec));
+    let Some(before) = before.filter(|before| *before != Mode::of(&after.spec)) else {
+        return String::new();
+    };
+    let (connects, unread) = connects(server, after).await;
+    let mut label = "  Clients   - ";
+    let lines = changes(before, after, &connects).into_iter().chain(unread);
+    lines
+        .map(|line| {
+            wrapped(
+                std::mem::replace(&mut label, "            - "),
+                &plain(&line),
+                width(),
+            )
+        })
+        .collect()
+}
+
+/// The connects of the namespaces that may use the cluster, and a line for each unreadable one.
+async fn connects(server: &Server, cluster: &RivvenCluster) -> (Vec<Value>, Vec<String>) {
+    let all = ListParams::default();
+    let mut unread = Vec::new();
+    if !cluster.spec.allowed_namespaces.is_empty() {
+        match server.list::<RivvenConnect>(None, &all).await {
+            Ok(connects) => return (connects, unread),
+            Err(error) => unread.push(format!(
+                "RivvenConnects of other namespaces were not checked: {}",
+                Error::from(error)
+            )),
+        }
+    }
+    let own = server
+        .list::<RivvenConnect>(cluster.namespace().as_deref(), &all)
+        .await;
+    match own {
+        Ok(connects) => (connects, unread),
+        Err(error) => (
+            Vec::new(),
+            vec![format!(
+                "RivvenConnects were not checked: {}",
+                Error::from(error)
+            )],
+        ),
+    }
+}
+
+fn changes(before: Mode, cluster: &RivvenCluster, connects: &[Value]) -> Vec<String> {
+    let (spec, name) = (&cluster.spec, cluster.name_any());
+    let after = Mode::of(spec);
+    let trust = format!(
+        "connect with TLS and trust ca.crt of ConfigMap {}",
+        names::config_map(&name)
+    );
+    let authority = spec
+        .tls
+        .client_ca_secret_name
+        .as_deref()
+        .unwrap_or_default();
+    let present = format!("present a certificate from the CA in Secret {authority}");
+    let duty = match (before, after) {
+        (_, Mode::Plaintext) => "connect without TLS".to_owned(),
+        (Mode::Plaintext, Mode::Tls) => trust,
+        (Mode::Plaintext, Mode::Mutual) => format!("{trust}, and {present}"),
+        (_, Mode::Mutual) => present,
+        (_, Mode::Tls) => {
+            return vec![
+                "None must change. Clients without a certificate can connect too.".to_owned(),
+            ];
+        }
+    };
+    let mut lines = vec![format!("Applications must {duty}.")];
+    for connect in connects {
+        let namespace = connect["metadata"]["namespace"]
+            .as_str()
+            .unwrap_or_default();
+        let target = &connect["spec"]["clusterRef"];
+        let home = target["namespace"].as_str().unwrap_or(namespace);
+        if target["name"] == name
+            && cluster.namespace().as_deref() == Some(home)
+            && let Some(change) = of_connect(&connect["spec"]["tls"], after)
+        {
+            lines.push(format!(
+                "RivvenConnect {namespace}/{}: {change}.",
+                name_of(connect)
+            ));
+        }
+    }
+    if spec.external_access.is_some() {
+        lines.push(
+            "Clients outside Kubernetes (externalAccess) must change like applications.".to_owned(),
+        );
+    }
+    if spec.ingress.is_some() && [before, after].contains(&Mode::Plaintext) {
+        let protocol = if spec.tls.enabled { "HTTPS" } else { "HTTP" };
+        lines.push(format!(
+            "Ingress {} must reach its backend by {protocol}: set that in ingress.annotations.",
+            names::ingress(&name)
+        ));
+    }
+    lines.push("Backups and restores adapt by themselves.".to_owned());
+    lines
+}
+
+fn of_connect(tls: &Value, mode: Mode) -> Option<&'static str> {
+    match (mode, tls["enabled"] == true) {
+        (Mode::Plaintext, false) | (Mode::Tls, true) => None,
+        (Mode::Plaintext, true) => Some("set tls.enabled to false"),
+        (Mode::Tls, false) => {
+            Some("set tls.enabled, and tls.certSecretName to a Secret with ca.crt")
+        }
+        (Mode::Mutual, false) => Some(
+            "set tls.enabled, and tls.certSecretName to a Secret with ca.crt, tls.crt and tls.key",
+        ),
+        (Mode::Mutual, true) if tls["issuerRef"].is_object() => {
+            Some("check that the brokers trust the CA of its tls.issuerRef")
+        }
+        // A plan reads no Secret.
+        (Mode::Mutual, true) => {
+            Some("check that the Secret in tls.certSecretName has tls.crt and tls.key")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn lines(before: Mode, tls: &Value) -> String {
+        let spec = json!({ "tls": tls, "ingress": { "host": "a.test" }, "externalAccess": { "type": "NodePort" } });
+        let cluster = json!({ "metadata": { "name": "x", "namespace": "a" }, "spec": spec });
+        let connects = [
+            ("a", "plain", json!({ "name": "x" }), false),
+            (
+                "b",
+                "secure",
+                json!({ "name": "x", "namespace": "a" }),
+                true,
+            ),
+            ("a", "unrelated", json!({ "name": "y" }), false),
+            ("b", "unrelated", json!({ "name": "x" }), false),
+        ]
+        .map(|(namespace, name, target, tls)| {
+            json!({
+                "metadata": { "name": name, "namespace": namespace },
+                "spec": { "clusterRef": target, "tls": { "enabled": tls } },
+            })
+        });
+        changes(before, &serde_json::from_value(cluster).unwrap(), &connects).join("\n")
+    }
+
+    #[test]
+    fn exactly_the_clients_that_must_change_are_named() {
+        let (off, on) = (json!({}), json!({ "enabled": true }));
+        let mutual = json!({ "enabled": true, "clientCaSecretName": "clients" });
+        let all = [
+            "a/plain",
+            "b/secure",
+            "unrelated",
+            "externalAccess",
+            "HTTPS:",
+            "HTTP:",
+            "Secret clients",
+        ];
+        for (before, after, named) in [
+            (Mode::Plaintext, &on, "a/plain externalAccess HTTPS:"),
+            (
+                Mode::Plaintext,
+                &mutual,
+                "a/plain b/secure externalAccess HTTPS: Secret clients",
+            ),
+            (
+                Mode::Tls,
+                &mutual,
+                "a/plain b/secure externalAccess Secret clients",
+            ),
+            (Mode::Mutual, &off, "b/secure externalAccess HTTP:"),
+            (Mode::Mutual, &on, ""),
+        ] {
+            let text = lines(before, after);
+            let found: Vec<&str> = all
+                .into_iter()
+                .filter(|words| text.contains(words))
+                .collect();
+            assert_eq!(found.join(" "), named, "{text}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! `kubectl rivven rebuild`: asks the operator to write a lost volume anew from its backup.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use rivven_operator::api::RivvenCluster;
+use rivven_operator::names;
+use serde_json::{Value, json};
+
+use crate::change::what_follows;
+use crate::server::{Error, Server, Target, name_of};
+use crate::text::say;
+use crate::{args, name};
+
+/// The annotation that requests a rebuild: `latest`, or a time.
+const REBUILD: &str = "rivven.io/rebuild";
+const RETRIES: u32 = 5;
+
+/// What to rebuild.
+#[derive(Clone, Debug, Args)]
+pub struct RebuildArgs {
+    /// The cluster.
+    #[arg(value_parser = name::object)]
+    name: String,
+    /// Only records up to this time (RFC 3339). Default: all.
+    #[arg(long, value_name = "TIME", value_parser = args::time)]
+    until: Option<String>,
+}
+
+/// Sets the annotation. It deletes nothing.
+pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error> {
+    let server = Server::connect(target).await?;
+    let name = &args.name;
+    let request = args.until.as_deref().unwrap_or("latest");
+    let mut conflicts = 0;
+    let cluster = loop {
+        let cluster = server.cluster(name).await?;
+        allowed(&cluster).map_err(Error::Usage)?;
+        // A request that arrives after the volume is back would apply to the next loss.
+        let version = &cluster["metadata"]["resourceVersion"];
+        let patch = json!({ "metadata": { "resourceVersion": version, "annotations": { REBUILD: request } } });
+        match server.merge::<RivvenCluster>(name, &patch).await {
+            Ok(()) => break cluster,
+            Err(kube::Error::Api(status)) if status.code == 409 && conflicts < RETRIES => {
+                conflicts += 1;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    if cluster["metadata"]["annotations"][REBUILD] == request {
+        say("This rebuild was already requested.")?;
+    } else {
+        let until = args.until.as_deref().unwrap_or("the newest saved record");
+        say(&format!(
+            "The operator rebuilds the volume of {name}, up to {until}."
+        ))?;
+    }
+    what_follows(&cluster)
+}
+
+fn allowed(cluster: &Value) -> Result<(), String> {
+    let name = name_of(cluster);
+    if !cluster["spec"]["storage"]["rebuild"].is_object() {
+        return Err(format!(
+            "{name} names no backup to rebuild from; set spec.storage.rebuild.backupRef.name to one of: kubectl rivven backups"
+        ));
+    }
+    match cluster["status"]["reason"].as_str() {
+        Some("VolumeLost" | "RestoreFailed") => Ok(()),
+        reason => Err(format!(
+            "{name} reports {}, not VolumeLost: claim {} and pod {} must be gone first, and this command deletes nothing. See: kubectl rivven status {name}",
+            reason.unwrap_or("nothing yet"),
+            names::claim(name, 0),
+            names::pod(name, 0),
+        )),
+    }
+}

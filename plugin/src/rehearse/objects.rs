@@ -1,0 +1,101 @@
+//! The temporary cluster of a rehearsal, and the Job that compares it with the live one.
+
+use rivven_operator::names;
+use serde_json::{Value, json};
+
+use crate::server::pick;
+
+/// The label of a temporary cluster. Its value is the live cluster.
+pub const REHEARSAL_OF: &str = "rivven.io/rehearsal-of";
+
+/// The fields that are copied. Any other could expose the copy, draw the live cluster's traffic to
+/// it, or delete restored records.
+const COPIED: [&str; 13] = [
+    "version",
+    "image",
+    "imagePullPolicy",
+    "imagePullSecrets",
+    "resources",
+    "config",
+    "affinity",
+    "topologySpreadConstraints",
+    "tolerations",
+    "nodeSelector",
+    "priorityClassName",
+    "serviceAccountName",
+    "securityContext",
+];
+
+/// `in_force` is the spec that the `live` cluster runs by.
+pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Value {
+    let mut spec = pick(in_force, &COPIED);
+    spec["replicas"] = json!(1);
+    spec["metrics"] = json!({ "enabled": false });
+    spec["networkPolicy"] = pick(&in_force["networkPolicy"], &["istioAmbient"]);
+    spec["networkPolicy"]["clientsFrom"] = json!([]);
+    spec["storage"] = pick(&in_force["storage"], &["size", "storageClassName"]);
+    spec["storage"]["reclaimPolicy"] = json!("Delete");
+    // The records may have outgrown the size in the spec.
+    let capacity = &live["status"]["brokers"][0]["volume"]["capacity"];
+    if in_force["storage"]["autoExpand"].is_object() && capacity.is_string() {
+        spec["storage"]["size"] = capacity.clone();
+    }
+    // The Job of the restore inherits it, and may need it to reach the archive (workload identity).
+    if let Some(metadata) = backup["spec"].get("inheritedMetadata") {
+        spec["inheritedMetadata"] = metadata.clone();
+    }
+    spec["restoreFrom"] = pick(&backup["spec"], &["serviceAccountName"]);
+    spec["restoreFrom"]["source"] = backup["spec"]["destination"].clone();
+    json!({
+        "apiVersion": "rivven.io/v1alpha1",
+        "kind": "RivvenCluster",
+        "metadata": { "name": name, "labels": { REHEARSAL_OF: live["metadata"]["name"] } },
+        "spec": spec,
+    })
+}
+
+/// The name of the Job.
+pub fn job_name(cluster: &str) -> String {
+    format!("rivven-{cluster}-compare")
+}
+
+/// `pod` is the pod template of the backup, which has all it takes to reach the live broker.
+pub fn job(cluster: &str, uid: &str, mut pod: Value) -> Value {
+    // The operator would take the pod for a backup, and its result for a restore point.
+    if let Some(Value::Object(labels)) = pod.pointer_mut("/metadata/labels") {
+        let own = names::backup_labels("");
+        labels.retain(|label, _| !own.contains_key(label) && !label.starts_with(names::PREFIX));
+    }
+    // It does not read the archive, so it need not run where that is mounted.
+    if let Some(Value::Object(affinity)) = pod.pointer_mut("/spec/affinity") {
+        affinity.remove("podAffinity");
+    }
+    for list in ["/spec/volumes", "/spec/containers/0/volumeMounts"] {
+        if let Some(Value::Array(list)) = pod.pointer_mut(list) {
+            list.retain(|entry| entry["name"] != "archives");
+        }
+    }
+    if let Some(Value::Array(args)) = pod.pointer_mut("/spec/containers/0/args") {
+        let is_kept = |pair: &&[Value]| {
+            matches!(
+                pair[0].as_str(),
+                Some("--broker" | "--topics" | "--exclude")
+            )
+        };
+        let kept = args.windows(2).filter(is_kept).flatten().cloned();
+        let restored = format!("{}:{}", names::client_service(cluster), names::CLIENT_PORT);
+        let own = ["--restored", &restored, "--result", "/dev/termination-log"].map(Value::from);
+        *args = [json!("compare")]
+            .into_iter()
+            .chain(kept)
+            .chain(own)
+            .collect();
+    }
+    let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": cluster, "uid": uid });
+    json!({
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": { "name": job_name(cluster), "ownerReferences": [owner] },
+        "spec": { "backoffLimit": 0, "template": pod },
+    })
+}

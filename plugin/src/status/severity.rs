@@ -1,0 +1,75 @@
+//! How urgently a cluster needs a person.
+
+use rivven_fsm::Reason;
+use serde_json::Value;
+
+use crate::server::condition;
+
+/// The reason of a cluster with `spec.stopped`.
+pub const STOPPED: &str = "Stopped";
+/// The reason of its topics, connects and backups.
+pub const CLUSTER_STOPPED: &str = "ClusterStopped";
+
+/// The worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    TakesNoRecords,
+    LostRecords,
+    Refused,
+    Degraded,
+    /// It is changing, or something that refers to it is not well.
+    Unsettled,
+    Paused,
+    Stopped,
+    Well,
+}
+
+impl Severity {
+    /// `is_settled`: the status is about the newest spec, and all that refers to it is well.
+    pub fn of(cluster: &Value, is_settled: bool) -> Self {
+        let status = &cluster["status"];
+        let blocked = status["blockedBy"].as_array().into_iter().flatten();
+        let reports = |reason: Reason| {
+            blocked
+                .clone()
+                .chain([status])
+                .any(|why| why["reason"] == reason.as_str())
+        };
+        let is_stopped = status["reason"] == STOPPED;
+        let is_down = status["ready"]
+            .as_str()
+            .is_some_and(|ready| ready.starts_with("0/"));
+        if !is_stopped && (is_down || reports(Reason::WritesRefused)) {
+            Self::TakesNoRecords
+        } else if reports(Reason::RecordsGone) || loss(cluster).is_some() {
+            Self::LostRecords
+        } else if refusal(cluster).is_some() {
+            Self::Refused
+        } else if status["phase"] == "Degraded" {
+            Self::Degraded
+        } else if !is_settled || !is_stopped && status["phase"] != "Ready" {
+            Self::Unsettled
+        } else if is_stopped {
+            Self::Stopped
+        } else if reports(Reason::Paused) {
+            Self::Paused
+        } else {
+            Self::Well
+        }
+    }
+
+    /// Whether the cluster is as its owner wants it.
+    pub fn is_intended(self) -> bool {
+        self >= Self::Paused
+    }
+}
+
+/// The condition that says why the newest spec is not in force.
+pub fn refusal(cluster: &Value) -> Option<&Value> {
+    condition(cluster, "SpecAccepted", "False").or(condition(cluster, "SpecAccepted", "Unknown"))
+}
+
+/// The condition that says which records a rebuild has lost.
+pub fn loss(cluster: &Value) -> Option<&Value> {
+    condition(cluster, "RecordsLost", "True")
+}

@@ -1,0 +1,50 @@
+//! A reason with its message and its remedy, safe to print.
+
+use rivven_fsm::Reason;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::text;
+
+/// Why something is as it is, and what to do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Why {
+    /// The code.
+    pub reason: String,
+    /// In words.
+    pub message: String,
+    /// What to do, where this release knows the code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+}
+
+impl Why {
+    /// From a status.
+    pub(super) fn new(reason: &str, message: &str) -> Self {
+        let known = Reason::ALL.iter().find(|known| known.as_str() == reason);
+        let remedy = known.map(|known| text::without_links(known.remedy()));
+        Self {
+            reason: text::plain(reason),
+            message: text::plain(message),
+            remedy,
+        }
+    }
+
+    /// From a condition.
+    pub(super) fn of_condition(condition: &Value) -> Self {
+        let of = |name| condition[name].as_str().unwrap_or_default();
+        Self::new(of("reason"), of("message"))
+    }
+
+    /// What is said of an object whose newest spec the operator has not looked at.
+    pub(super) fn unseen() -> Self {
+        Self {
+            reason: "NotSeenYet".to_owned(),
+            message: "the operator has not looked at the newest spec yet".to_owned(),
+            remedy: Some(
+                "Wait a moment; if it lasts, see whether the operator runs and watches this namespace.".to_owned(),
+            ),
+        }
+    }
+}

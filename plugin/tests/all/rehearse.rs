@@ -1,0 +1,190 @@
+//! `kubectl rivven rehearse`, with the operator running.
+
+use std::time::{Duration, Instant};
+
+use rivven_sim::Behaviour;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::support::{World, backup, cluster};
+use crate::terminal::{Running, Said, Terminal, USER, operator};
+
+const CLUSTERS: &str = "rivvenclusters.rivven.io";
+
+/// Decides how the pods end that run this command of `rivven-backup`.
+fn ends(world: &World, command: &'static str, how: Behaviour) {
+    world.sim.behave(move |pod| {
+        (pod["spec"]["containers"][0]["args"][0] == command).then(|| how.clone())
+    });
+}
+
+fn result(message: &Value) -> Behaviour {
+    Behaviour::EndsWith(0, message.to_string())
+}
+
+async fn backed_up() -> (World, Terminal) {
+    let mut world = World::new(1);
+    let saved = json!({ "point": "20200101T020000Z", "records": 12, "bytes": 7, "gaps": 0 });
+    ends(&world, "create", result(&saved));
+    ends(&world, "restore", result(&saved));
+    ends(
+        &world,
+        "compare",
+        result(&json!({ "topics": 1, "records": 12, "newer": 3 })),
+    );
+    world.start(|_| {});
+    operator(&world.sim);
+    world.sim.apply(json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": "archives" },
+        "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } },
+    }));
+    world.sim.apply(cluster(&json!({
+        "replicas": 1, "version": "0.0.22", "podLabels": { "traffic": "live" },
+        "storage": { "size": "3Gi", "deleteExpired": "AllTopics" },
+    })));
+    world.sim.apply(backup(&json!({
+        "destination": { "url": "file:///x", "claimName": "archives" }, "topics": { "exclude": ["tmp-*"] },
+        "retention": { "keepLast": 3 }, "inheritedMetadata": { "labels": { "identity": "archive" } },
+    })));
+    world.settle().await.unwrap();
+    let terminal = Terminal::at(&world.sim);
+    (world, terminal)
+}
+
+/// Runs the model, whose clock is simulated, beside the plugin, whose clock is real.
+async fn until(world: &World, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_mins(5));
+        world.pass(1).await;
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits for the end, and checks that exactly the temporary objects are gone.
+async fn finish(world: &World, mut running: Running) -> Said {
+    until(world, || running.0.try_wait().unwrap().is_some()).await;
+    let said = running.finish();
+    let names = |resource| -> Vec<Value> {
+        world
+            .sim
+            .list(resource)
+            .iter()
+            .map(|object| object["metadata"]["name"].clone())
+            .collect()
+    };
+    assert_eq!(names(CLUSTERS), ["x"], "{said:?}");
+    assert_eq!(
+        names("persistentvolumeclaims"),
+        ["archives", "data-rivven-x-0"]
+    );
+    world.settle().await.unwrap();
+    assert_eq!(names("jobs.batch"), ["rivven-backup-b"]);
+    said
+}
+
+fn created(world: &World, plural: &str, part: &str) -> Option<Value> {
+    let history = world.sim.history();
+    let first = history
+        .iter()
+        .find(|change| change.key.plural == plural && change.key.name.contains(part));
+    first?.after.as_deref().cloned()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_is_recorded_and_leaves_nothing_behind() {
+    let (world, terminal) = backed_up().await;
+    let said = finish(&world, terminal.start("rehearse x")).await;
+    said.assert(
+        0,
+        &[
+            "no difference in 12 records of 1 topic.",
+            "backup: 3 records",
+        ],
+    );
+    terminal
+        .run("status x")
+        .assert(0, &["Backups 1, rehearsed"]);
+    terminal
+        .run("check x")
+        .assert(1, &["[x] Recovery was tried: rehearsed"]);
+    terminal.run("backups").assert(0, &["b x Ready"]);
+
+    let copy = created(&world, "rivvenclusters", "rehearsal").unwrap();
+    let (spec, name) = (&copy["spec"], copy["metadata"]["name"].as_str().unwrap());
+    assert_eq!(spec["storage"]["size"], "3Gi");
+    assert!(spec["podLabels"].is_null() && spec["storage"]["deleteExpired"].is_null());
+    let restore = created(&world, "pods", "-restore").unwrap();
+    assert_eq!(restore["metadata"]["labels"]["identity"], "archive");
+    let job = created(&world, "jobs", "compare").unwrap();
+    let pod = &job["spec"]["template"];
+    let args = format!(
+        "compare --broker rivven-x:9292 --exclude tmp-* --restored rivven-{name}:9292 --result /dev/termination-log"
+    );
+    assert_eq!(
+        pod["spec"]["containers"][0]["args"],
+        args.split(' ').collect::<Value>()
+    );
+    for word in ["archives", "rivven.io/backup", "managed-by"] {
+        assert!(!pod.to_string().contains(word), "{pod}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failures_are_reported_and_cleaned_up() {
+    let (world, terminal) = backed_up().await;
+    let failure = |message: &str| Behaviour::EndsWith(1, message.to_owned());
+    for (command, how, cause) in [
+        (
+            "compare",
+            failure("orders/0 differs at offset 7"),
+            "offset 7",
+        ),
+        (
+            "compare",
+            result(&json!({ "topics": 0, "records": 0, "newer": 5 })),
+            "has none",
+        ),
+        ("restore", failure("a chunk is damaged"), "chunk is damaged"),
+    ] {
+        ends(&world, command, how);
+        finish(&world, terminal.start("rehearse x"))
+            .await
+            .assert(1, &["The rehearsal failed", cause]);
+    }
+    terminal.run("status x").assert(0, &["never rehearsed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ctrl_c_and_a_timeout_clean_up() {
+    let (world, terminal) = backed_up().await;
+    ends(&world, "restore", Behaviour::Ok);
+    let running = terminal.start("rehearse x");
+    until(&world, || created(&world, "pods", "rehearsal").is_some()).await;
+    kill_process(Pid::from_child(&running.0), Signal::INT).unwrap();
+    finish(&world, running).await.assert(2, &["interrupted"]);
+    finish(&world, terminal.start("rehearse x --timeout 1s"))
+        .await
+        .assert(2, &["timed out"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leftovers_are_named_and_one_of_several_backups_must_be_chosen() {
+    let (world, terminal) = backed_up().await;
+    let mut left = cluster(&json!({ "replicas": 1 }));
+    left["metadata"] = json!({ "name": "left", "labels": { "rivven.io/rehearsal-of": "x" } });
+    world.sim.apply(left);
+    let mut second = backup(&json!({}));
+    second["metadata"]["name"] = json!("c");
+    world.sim.apply(second);
+    terminal
+        .run("rehearse x")
+        .assert(2, &["kubectl delete rivvencluster left", "--backup: b, c"]);
+    terminal
+        .run("rehearse x --backup c")
+        .assert(2, &["has made no backup"]);
+    terminal
+        .run("rehearse left --backup b")
+        .assert(2, &["left has no RivvenBackup"]);
+    assert_eq!(world.sim.log().of(USER).writes().0.len(), 0);
+}

@@ -1,0 +1,100 @@
+//! Commands that ask the operator for something: `stop`, `start`, `rebuild` and `restore`.
+
+use serde_json::json;
+
+use crate::status::{model, put, told};
+use crate::support::{backup, cluster};
+use crate::terminal::{Terminal, USER};
+
+const CLUSTERS: &str = "rivvenclusters.rivven.io";
+
+#[test]
+fn stop_and_start_set_the_field() {
+    let sim = model();
+    sim.apply(cluster(&json!({ "replicas": 1 })));
+    let terminal = Terminal::at(&sim);
+    let stopped = || sim.get(CLUSTERS, "default", "x").unwrap()["spec"]["stopped"] == true;
+    terminal
+        .run("stop x")
+        .assert(0, &["kubectl rivven start x"]);
+    assert!(stopped());
+    terminal.run("restart x").assert(2, &["x is stopped"]);
+    terminal.run("pause x").assert(0, &[]);
+    terminal.run("start x").assert(0, &["But x is paused"]);
+    assert!(!stopped());
+}
+
+#[test]
+fn only_a_lost_volume_is_rebuilt() {
+    let sim = model();
+    let terminal = Terminal::at(&sim);
+    let reports = |spec, reason| {
+        put(
+            &sim,
+            vec![told(
+                "RivvenCluster",
+                ("default", "x"),
+                spec,
+                "Degraded",
+                (reason, ""),
+            )],
+        );
+    };
+    let (without, with) = (
+        json!({}),
+        json!({ "storage": { "rebuild": { "backupRef": { "name": "b" } } } }),
+    );
+    reports(&without, "VolumeLost");
+    terminal
+        .run("rebuild x")
+        .assert(2, &["spec.storage.rebuild"]);
+    reports(&with, "CrashLoop");
+    terminal
+        .run("rebuild x")
+        .assert(2, &["data-rivven-x-0 and pod rivven-x-0 must be gone"]);
+    assert_eq!(sim.log().of(USER).writes().0.len(), 0);
+    for (reason, flags, request) in [
+        ("VolumeLost", "", "latest"),
+        (
+            "RestoreFailed",
+            "--until 2026-01-01T12:00:00.250+01:00",
+            "2026-01-01T11:00:00.250Z",
+        ),
+    ] {
+        reports(&with, reason);
+        terminal
+            .run(&format!("rebuild x {flags}"))
+            .assert(0, &["rebuilds the volume"]);
+        let cluster = sim.get(CLUSTERS, "default", "x").unwrap();
+        assert_eq!(
+            cluster["metadata"]["annotations"]["rivven.io/rebuild"],
+            request
+        );
+    }
+}
+
+#[test]
+fn a_restore_goes_up_to_a_time_or_a_point() {
+    let sim = model();
+    sim.apply(backup(&json!({})));
+    let terminal = Terminal::at(&sim);
+    terminal
+        .run("restore b --until noon")
+        .assert(2, &["write it like"]);
+    let command = "restore b --into y --until 2026-01-01T12:00:00Z";
+    terminal
+        .run(&format!("{command} --point 1"))
+        .assert(2, &["cannot be used with"]);
+    let mut running = terminal.start(command);
+    // It prints once it has created the object.
+    std::io::Read::read_exact(running.0.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+    let spec = &sim.list("rivvenrestores.rivven.io")[0]["spec"];
+    assert_eq!(
+        [
+            &spec["until"],
+            &spec["clusterRef"]["name"],
+            &spec["source"]["url"]
+        ],
+        ["2026-01-01T12:00:00Z", "y", "s3://archive/x"]
+    );
+}

@@ -4,11 +4,11 @@
 mod ahead;
 mod apply;
 mod clients;
+mod file;
 mod schema;
 mod told;
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -23,8 +23,7 @@ use rivven_operator::api::{BlockedBy, RivvenCluster};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use crate::name;
-use crate::server::{Error, Server, Target, invalid, typed};
+use crate::server::{Error, Server, Target, typed};
 use crate::status::severity::STOPPED;
 use crate::text::{plain, print, width, without_links, wrapped};
 use ahead::{Event, Outcome};
@@ -51,7 +50,7 @@ struct Plan {
 /// Runs it. Exit code 0: the change can be carried out; 1: it is refused, or is held up; 2: it
 /// cannot be told.
 pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
-    let all = read(args)?;
+    let all = file::read(&args.filename)?;
     let (clusters, others): (Vec<Value>, Vec<Value>) = all
         .into_iter()
         .partition(|object| object["kind"] == "RivvenCluster");
@@ -82,80 +81,8 @@ pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!good)))
 }
 
-/// Every object of the file.
-fn read(args: &PlanArgs) -> Result<Vec<Value>, Error> {
-    let mut text = String::new();
-    let file = &args.filename;
-    let outcome = if file.as_os_str() == "-" {
-        std::io::stdin().read_to_string(&mut text).map(drop)
-    } else {
-        std::fs::read_to_string(file).map(|content| text = content)
-    };
-    let unusable =
-        |error: &dyn std::fmt::Display| Error::Usage(format!("{}: {error}", file.display()));
-    outcome.map_err(|error| unusable(&error))?;
-    // Not the lines around it: there may be a Secret in them.
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple(&text).map_err(|error| unusable(error.without_snippet()))?;
-    let mut objects = Vec::new();
-    for mut document in documents {
-        match document["items"].take() {
-            Value::Array(items) if document["kind"] == "List" => objects.extend(items),
-            _ => objects.push(document),
-        }
-    }
-    Ok(objects)
-}
-
-/// Where the file's cluster is. No API server has checked the names in it yet.
-fn place<'a>(server: &'a Server, target: &Target, changed: &'a Value) -> Result<Place<'a>, Error> {
-    let name = changed["metadata"]["name"]
-        .as_str()
-        .ok_or_else(|| Error::Usage("metadata.name is missing".to_owned()))?;
-    let own = changed["metadata"]["namespace"]
-        .as_str()
-        .filter(|own| !own.is_empty());
-    if let (Some(own), Some(asked)) = (own, &target.namespace)
-        && own != asked
-    {
-        return Err(Error::Usage(format!(
-            "the file is for namespace {own}, and --namespace says {asked}"
-        )));
-    }
-    name::object(name).map_err(|why| invalid("metadata.name", name, &why))?;
-    if let Some(own) = own {
-        name::label(own).map_err(|why| invalid("metadata.namespace", own, &why))?;
-    }
-    check_references("spec", &changed["spec"])?;
-    Ok(Place {
-        namespace: own.unwrap_or(&server.namespace),
-        name,
-    })
-}
-
-/// Checks the names of the other objects that a spec refers to, which the observer may look up.
-fn check_references(path: &str, value: &Value) -> Result<(), Error> {
-    const REFERENCES: [&str; 4] = ["secretname", "claimname", "storageclassname", "ref.name"];
-    const FREE_TEXT: [&str; 3] = ["annotations", "labels", "nodeselector"];
-    let ends_with = |ends: &[&str]| ends.iter().any(|end| path.to_lowercase().ends_with(end));
-    match value {
-        Value::Object(fields) if !ends_with(&FREE_TEXT) => fields
-            .iter()
-            .try_for_each(|(field, value)| check_references(&format!("{path}.{field}"), value)),
-        // The value is not shown: it may be a secret in place of its name.
-        Value::String(text)
-            if ends_with(&REFERENCES) && !text.is_empty() && !name::is_valid(text) =>
-        {
-            Err(Error::Usage(format!(
-                "invalid {path}: no object can have this name"
-            )))
-        }
-        _ => Ok(()),
-    }
-}
-
 async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan, Error> {
-    let place = place(server, target, changed)?;
+    let place = file::place(server, target, changed)?;
     let name = place.name;
     let unknown = schema::unknown_fields("RivvenCluster", changed);
     if !unknown.is_empty() {

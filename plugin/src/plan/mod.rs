@@ -3,11 +3,12 @@
 
 mod ahead;
 mod apply;
+mod clients;
+mod file;
 mod schema;
 mod told;
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -23,6 +24,7 @@ use rivven_operator::names;
 use serde_json::{Value, json};
 
 use crate::server::{Error, Server, Target, typed};
+use crate::status::severity::STOPPED;
 use crate::text::{plain, print, width, without_links, wrapped};
 use ahead::{Event, Outcome};
 use told::{Place, Told};
@@ -32,7 +34,7 @@ const STRONG: Style = Style::new().bold();
 /// What to look at.
 #[derive(Clone, Debug, Args)]
 pub struct PlanArgs {
-    /// File with the changed RivvenCluster; `-` is the standard input.
+    /// The changed RivvenCluster; `-` is the standard input.
     #[arg(short, long, value_name = "FILE")]
     filename: PathBuf,
 }
@@ -48,7 +50,7 @@ struct Plan {
 /// Runs it. Exit code 0: the change can be carried out; 1: it is refused, or is held up; 2: it
 /// cannot be told.
 pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
-    let all = read(args)?;
+    let all = file::read(&args.filename)?;
     let (clusters, others): (Vec<Value>, Vec<Value>) = all
         .into_iter()
         .partition(|object| object["kind"] == "RivvenCluster");
@@ -79,47 +81,9 @@ pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!good)))
 }
 
-/// Every object of the file.
-fn read(args: &PlanArgs) -> Result<Vec<Value>, Error> {
-    let mut text = String::new();
-    let file = &args.filename;
-    let outcome = if file.as_os_str() == "-" {
-        std::io::stdin().read_to_string(&mut text).map(drop)
-    } else {
-        std::fs::read_to_string(file).map(|content| text = content)
-    };
-    let unusable =
-        |error: &dyn std::fmt::Display| Error::Usage(format!("{}: {error}", file.display()));
-    outcome.map_err(|error| unusable(&error))?;
-    // Not the lines around it: there may be a Secret in them.
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple(&text).map_err(|error| unusable(error.without_snippet()))?;
-    let mut objects = Vec::new();
-    for mut document in documents {
-        match document["items"].take() {
-            Value::Array(items) if document["kind"] == "List" => objects.extend(items),
-            _ => objects.push(document),
-        }
-    }
-    Ok(objects)
-}
-
 async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan, Error> {
-    let name = changed["metadata"]["name"]
-        .as_str()
-        .ok_or_else(|| Error::Usage("metadata.name is missing".to_owned()))?;
-    let own = changed["metadata"]["namespace"].as_str();
-    if let (Some(own), Some(asked)) = (own, &target.namespace)
-        && own != asked
-    {
-        return Err(Error::Usage(format!(
-            "the file is for namespace {own}, and --namespace says {asked}"
-        )));
-    }
-    let place = Place {
-        namespace: own.unwrap_or(&server.namespace),
-        name,
-    };
+    let place = file::place(server, target, changed)?;
+    let name = place.name;
     let unknown = schema::unknown_fields("RivvenCluster", changed);
     if !unknown.is_empty() {
         return Err(Error::Usage(format!(
@@ -214,13 +178,14 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     {
         text.push_str(&wrapped("  Downtime  ", &plain(why), width()));
     }
+    text.push_str(&clients::section(server, running.as_ref(), &after).await);
     text.push_str(&unknown_here(
         &after,
         &told,
         before.is_none(),
         clustering && before.is_some(),
     ));
-    let good = outcome.end.phase == Phase::Ready;
+    let good = is_carried_out(&outcome);
     Ok(Plan { text, good })
 }
 
@@ -291,6 +256,10 @@ fn differ(before: &Value, after: &Value, path: &str, paths: &mut Vec<String>) {
     }
 }
 
+fn is_carried_out(outcome: &Outcome) -> bool {
+    outcome.end.phase == Phase::Ready || outcome.end.reason.as_str() == STOPPED
+}
+
 fn remedy(reason: Reason) -> String {
     wrapped("            → ", &without_links(reason.remedy()), width())
 }
@@ -350,6 +319,9 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
         ));
     }
     let all = match restarts.as_slice() {
+        _ if outcome.end.reason.as_str() == STOPPED => {
+            "No broker runs until spec.stopped is false.".to_owned()
+        }
         _ if stopped => "Every broker stops, and starts again.".to_owned(),
         [] => "No broker restarts.".to_owned(),
         [one] => format!("Broker {one} restarts."),
@@ -361,7 +333,7 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
     if !is_new {
         text.push_str(&wrapped("  Restarts  ", &all, width()));
     }
-    if outcome.end.phase != Phase::Ready {
+    if !is_carried_out(outcome) {
         let first = outcome.end.blocked_by.first();
         let (reason, message) = first
             .map_or((outcome.end.reason, &outcome.end.message), |blocked| {
@@ -388,6 +360,7 @@ fn in_words(step: &Step) -> Option<String> {
             "delete the StatefulSet, but none of its brokers".to_owned()
         }
         Step::Scale { replicas: 0, .. } => "stop every broker".to_owned(),
+        Step::Scale { replicas: 1, .. } => "run 1 broker".to_owned(),
         Step::Scale { replicas, .. } => format!("run {replicas} brokers"),
         Step::AddLearner { ordinal } => format!("let broker {ordinal} join"),
         Step::ChangeVoters { voters } => {

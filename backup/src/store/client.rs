@@ -1,0 +1,178 @@
+//! The HTTP client below `object_store`. It explains each failure while the response is at hand, and
+//! decides whether it is retried.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use tokio::sync::OnceCell;
+
+use super::error::{Action, Refusal, no_response};
+use super::s3::Signer;
+
+/// Larger uploads get [`UPLOAD_TIMEOUT`] instead of 30 seconds, because they cannot be resumed.
+const LARGE_UPLOAD: usize = 1 << 20;
+const UPLOAD_TIMEOUT: Duration = Duration::from_mins(5);
+const LARGEST_ERROR: usize = 1 << 20;
+
+/// Leaves time to repeat an upload that has timed out.
+pub(super) fn retries() -> RetryConfig {
+    RetryConfig {
+        retry_timeout: UPLOAD_TIMEOUT * 2,
+        ..RetryConfig::default()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Connector(Option<Arc<Signer>>);
+
+impl Connector {
+    pub fn with_signer(signer: Signer) -> Self {
+        Self(Some(Arc::new(signer)))
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let timeout = |options: &ClientOptions| options.get_config_value(&ClientConfigKey::Timeout);
+        let mut upload_options = options.clone();
+        if timeout(options) == timeout(&ClientOptions::new()) {
+            upload_options = upload_options.with_timeout(UPLOAD_TIMEOUT);
+        }
+        Ok(HttpClient::new(Client {
+            ordinary: ReqwestConnector::default().connect(options)?,
+            uploads: OnceCell::new(),
+            upload_options,
+            signer: self.0.clone(),
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct Client {
+    ordinary: HttpClient,
+    uploads: OnceCell<HttpClient>,
+    upload_options: ClientOptions,
+    signer: Option<Arc<Signer>>,
+}
+
+#[async_trait]
+impl HttpService for Client {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut outcome = self.send(request.clone()).await?;
+        if let (Err(refusal), Some(signer)) = (&outcome, &self.signer)
+            && let Some(region) = &refusal.region
+        {
+            signer.use_region(region);
+            outcome = self.send(request).await?;
+        }
+        outcome.or_else(report)
+    }
+}
+
+impl Client {
+    async fn send(
+        &self,
+        mut request: HttpRequest,
+    ) -> Result<Result<HttpResponse, Refusal>, HttpError> {
+        if let Some(signer) = &self.signer {
+            request = signer.sign(request).await.map_err(permanent)?;
+        }
+        let client = if request.body().content_length() > LARGE_UPLOAD {
+            let connect = async || ReqwestConnector::default().connect(&self.upload_options);
+            self.uploads
+                .get_or_try_init(connect)
+                .await
+                .map_err(permanent)?
+        } else {
+            &self.ordinary
+        };
+        let (action, is_batch) = (action(&request), is_batch(&request));
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        let response = client
+            .execute(request)
+            .await
+            .map_err(|error| no_response(&error, action, &host))?;
+        if response.status().is_success() && !is_batch {
+            return Ok(Ok(response));
+        }
+        let (head, body) = response.into_parts();
+        // Without the body, the status still says enough.
+        let body = Limited::new(body, LARGEST_ERROR)
+            .collect()
+            .await
+            .unwrap_or_default()
+            .to_bytes();
+        let text = String::from_utf8_lossy(&body);
+        let failure = if head.status.is_success() {
+            batch_failure(&text)
+        } else {
+            Some(head.status)
+        };
+        Ok(match failure {
+            Some(status) => Err(Refusal::new(action, status, &head.headers, &text)),
+            None => Ok(HttpResponse::from_parts(head, body.into())),
+        })
+    }
+}
+
+/// Passes a refusal on as a response, unless `object_store` would misread its status.
+fn report(refusal: Refusal) -> Result<HttpResponse, HttpError> {
+    match (refusal.status.as_u16(), refusal.code.as_str()) {
+        (409, "ConditionalRequestConflict" | "OperationAborted")
+        | (400, "RequestTimeout" | "BadDigest" | "IDPCommunicationError") => {
+            return Err(HttpError::new(HttpErrorKind::Request, refusal));
+        }
+        (409, code) if code.ends_with("AlreadyExists") => {}
+        // It would drop the text of a redirect, take any conflict for an existing file and a missing
+        // bucket for a missing file, and retry every server error.
+        (301..=303 | 307 | 308 | 409 | 501 | 505 | 507, _)
+        | (_, "NoSuchBucket" | "ContainerNotFound" | "NotImplemented") => {
+            return Err(permanent(refusal));
+        }
+        _ => {}
+    }
+    let mut response = HttpResponse::new(refusal.to_string().into());
+    *response.status_mut() = refusal.status;
+    Ok(response)
+}
+
+fn permanent(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
+    HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
+}
+
+fn action(request: &HttpRequest) -> Action {
+    let asks_metadata = request
+        .headers()
+        .keys()
+        .any(|name| name.as_str().contains("metadata"));
+    let asks_agent = request.uri().path() == "/v1/credentials";
+    match *request.method() {
+        _ if asks_metadata || asks_agent => Action::Login,
+        Method::POST if !is_batch(request) => Action::Login,
+        Method::POST | Method::DELETE => Action::Delete,
+        Method::PUT => Action::Write,
+        _ => Action::Read,
+    }
+}
+
+/// In Azure files are deleted by a batch, which succeeds even if its parts fail.
+fn is_batch(request: &HttpRequest) -> bool {
+    request
+        .uri()
+        .query()
+        .is_some_and(|query| query.contains("comp=batch"))
+}
+
+fn batch_failure(body: &str) -> Option<StatusCode> {
+    body.lines()
+        .filter_map(|line| line.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok())
+        .find(|status: &StatusCode| !status.is_success() && *status != StatusCode::NOT_FOUND)
+}

@@ -1,0 +1,256 @@
+//! The errors of stores as one line: the cause, then the way out.
+
+use std::error::Error;
+use std::{fmt, io, iter};
+
+use anyhow::anyhow;
+use http::{HeaderMap, StatusCode};
+use object_store::client::{HttpError, HttpErrorKind};
+use serde_json::Value;
+
+/// Precedes our line in the text of an error. `object_store` wraps responses in private types, so
+/// the text is the only way through.
+const MARK: &str = "[cause] ";
+
+/// The cause and the way out, without URLs and responses, which may repeat credentials.
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+pub(crate) fn plain(error: object_store::Error) -> anyhow::Error {
+    if let Some((_, line)) = error.to_string().rsplit_once(MARK) {
+        return anyhow!("{line}");
+    }
+    let cause = root_cause(&error);
+    let remedy = match find::<io::Error>(&error).map(io::Error::kind) {
+        _ if find::<HttpError>(&error).is_some() => {
+            "the response is incomplete or invalid; check the endpoint and the network"
+        }
+        Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            "the disk is full: free some space, and run it again"
+        }
+        Some(io::ErrorKind::PermissionDenied) => {
+            "let this user read, write and delete in the folder; check securityContext and the mount options"
+        }
+        Some(io::ErrorKind::ReadOnlyFilesystem) => "mount the volume writable",
+        Some(_) => "check the path and the volume",
+        None => "check the URL and the settings of the store",
+    };
+    anyhow!("{cause}: {remedy}")
+}
+
+fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    iter::successors(Some(error), |&error| error.source())
+}
+
+/// The first cause of this type.
+pub(super) fn find<E: Error + 'static>(error: &object_store::Error) -> Option<&E> {
+    chain(error).find_map(|cause| cause.downcast_ref())
+}
+
+/// Ends where a parser begins to quote its input.
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let text = chain(error).last().unwrap_or(error).to_string();
+    let text = text.split(['<', '{', '"', '\n']).next().unwrap_or_default();
+    text.trim_end_matches([' ', ':'])
+        .chars()
+        .take(160)
+        .collect()
+}
+
+/// What a request was for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Login,
+    Read,
+    Write,
+    Delete,
+}
+
+/// Explains why no response came, and ends the retries if waiting does not help.
+pub(super) fn no_response(error: &HttpError, action: Action, host: &str) -> HttpError {
+    const PERMANENT: [(&str, &str); 7] = [
+        (
+            "not valid for name",
+            "use an endpoint that the certificate names",
+        ),
+        (
+            "certificate expired",
+            "renew the certificate, or correct the node's clock",
+        ),
+        ("not valid yet", "correct the node's clock"),
+        (
+            "CaUsedAsEndEntity",
+            "the server uses the certificate of an authority; issue one with CA:FALSE for it",
+        ),
+        (
+            "invalid peer certificate",
+            "put the certificate of its authority into the Secret as ca.crt",
+        ),
+        (
+            "corrupt message",
+            "this port does not speak TLS; check the endpoint",
+        ),
+        (
+            "scheme is not allowed",
+            "use https://, or set AWS_ALLOW_HTTP=true or AZURE_ALLOW_HTTP=true",
+        ),
+    ];
+    let cause = root_cause(error);
+    let permanent = PERMANENT.into_iter().find(|(text, _)| cause.contains(text));
+    let (kind, remedy) = match (permanent, error.kind(), action) {
+        (Some((_, remedy)), ..) => (HttpErrorKind::Unknown, remedy),
+        (_, kind, Action::Login) => (
+            kind,
+            "the login failed; check that the pod can reach this identity server",
+        ),
+        (_, kind @ HttpErrorKind::Timeout, Action::Write) => (
+            kind,
+            "check the network, or raise AWS_TIMEOUT, GOOGLE_TIMEOUT or AZURE_TIMEOUT",
+        ),
+        (_, kind, _) => (kind, "check the endpoint, and that the pod can reach it"),
+    };
+    HttpError::new_boxed(kind, format!("{MARK}{cause} ({host}): {remedy}").into())
+}
+
+/// The parts of an error response that are safe to print.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    action: Action,
+    pub status: StatusCode,
+    /// Empty if the response has none.
+    pub code: String,
+    /// The region of the bucket, if the request was for another one.
+    pub region: Option<String>,
+}
+
+impl Refusal {
+    pub fn new(action: Action, status: StatusCode, headers: &HeaderMap, body: &str) -> Self {
+        let header = |name: &str| headers.get(name)?.to_str().ok();
+        let element =
+            |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let json: Value = serde_json::from_str(body).unwrap_or_default();
+        let entra = json["error_codes"][0]
+            .as_u64()
+            .map(|number| format!("AADSTS{number}"));
+        let code = first_word([
+            element("Code"),
+            header("x-ms-error-code"),
+            entra.as_deref(),
+            json["error"].as_str(),
+        ])
+        .unwrap_or_default();
+        // The response to HEAD has no code.
+        let is_elsewhere = matches!(
+            (status.as_u16(), code),
+            (301 | 307, _)
+                | (
+                    400,
+                    "" | "AuthorizationHeaderMalformed"
+                        | "IllegalLocationConstraintException"
+                        | "InvalidRegion"
+                )
+        );
+        let region = first_word([header("x-amz-bucket-region"), element("Region")]);
+        Self {
+            action,
+            status,
+            code: code.to_owned(),
+            region: region.filter(|_| is_elsewhere).map(str::to_owned),
+        }
+    }
+
+    /// Alibaba OSS sends this code with status 400.
+    pub fn is_not_implemented(&self) -> bool {
+        self.status == StatusCode::NOT_IMPLEMENTED || self.code == "NotImplemented"
+    }
+
+    fn remedy(&self) -> &'static str {
+        match (self.status.as_u16(), self.code.as_str()) {
+            (500.., _) if self.action == Action::Login => {
+                "the identity server is unavailable; try again later"
+            }
+            _ if self.action == Action::Login => {
+                "the login was refused; check the identity, and that it trusts the pod's service account"
+            }
+            _ if self.is_not_implemented() => {
+                "the store does not support this request; check the endpoint and optional settings"
+            }
+            (_, "NoSuchBucket" | "ContainerNotFound") => {
+                "create the bucket or container, or correct the URL"
+            }
+            (_, "RequestTimeTooSkewed") => "correct the clock of the node or the store",
+            (_, "InvalidObjectState" | "BlobArchived") => {
+                "the file is in cold storage; retrieve it, and exclude the archive from lifecycle rules"
+            }
+            (_, "ExpiredToken" | "TokenRefreshRequired") => "renew the credentials",
+            (_, "SecondLevelDomainForbidden") => {
+                "set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true, with the bucket in the endpoint's host name"
+            }
+            (
+                _,
+                "RetentionPolicyNotMet"
+                | "ObjectUnderActiveHold"
+                | "BlobImmutableDueToPolicy"
+                | "BlobImmutableDueToLegalHold",
+            ) => "the file is locked; keep restore points for longer than the lock lasts",
+            (507, _) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") => {
+                "the store is full; free some space or raise the quota"
+            }
+            (401, _)
+            | (
+                _,
+                "InvalidAccessKeyId"
+                | "SignatureDoesNotMatch"
+                | "InvalidToken"
+                | "AuthenticationFailed",
+            ) => "check the credentials, which the store does not accept",
+            (403, _) => match self.action {
+                Action::Delete => {
+                    "access is denied; allow the credentials to delete, or turn retention off"
+                }
+                Action::Write => "access is denied; check the credentials, and allow them to write",
+                _ => "access is denied; check the credentials, and allow them to list and read",
+            },
+            (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
+                "check the region, the endpoint and the key ID"
+            }
+            (408 | 429 | 500.., _) => "the store is unavailable or overloaded; try again later",
+            _ => "check the URL, the endpoint and the settings of the bucket",
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(region) = &self.region {
+            return write!(
+                f,
+                "{MARK}wrong region, the bucket is in {region} ({}): set AWS_REGION and AWS_ENDPOINT_URL for that region",
+                self.status
+            );
+        }
+        let comma = if self.code.is_empty() { "" } else { ", " };
+        write!(
+            f,
+            "{MARK}{}{comma}{}: {}",
+            self.status,
+            self.code,
+            self.remedy()
+        )
+    }
+}
+
+impl Error for Refusal {}
+
+fn first_word<const N: usize>(candidates: [Option<&str>; N]) -> Option<&str> {
+    candidates
+        .into_iter()
+        .flatten()
+        .find(|text| text.len() <= 64 && is_word(text))
+}
+
+/// Whether it has the form of an error code, a region or an account.
+pub(super) fn is_word(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}

@@ -1,28 +1,33 @@
-//! A bucket of S3 or Google on loopback, with as much of the protocols as an archive needs: they are
-//! nearly the same.
+//! A bucket of S3, Google or Azure on loopback, with as much of the protocols as an archive needs:
+//! they are nearly the same.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use chrono::{DateTime, SubsecRound, Utc};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
+use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
 pub const URL: &str = "s3://backups/orders";
 pub const GOOGLE: &str = "gs://backups/orders";
 pub const KEY: &str = "AKIDEXAMPLE";
 pub const SECRET: &str = "wJalrXUtnFEMIK7MDENG";
+const HTTP_DATE: &str = "%a, %d %b %Y %H:%M:%S GMT";
+
+pub type Answer = Response<Full<Bytes>>;
 
 /// Its server ends with the test's runtime.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Bucket {
     address: String,
     state: Arc<Mutex<State>>,
@@ -30,27 +35,28 @@ pub struct Bucket {
 
 #[derive(Default)]
 struct State {
-    files: BTreeMap<String, Bytes>,
+    files: BTreeMap<String, (Bytes, DateTime<Utc>)>,
     refusal: Option<(StatusCode, String)>,
 }
 
 impl Bucket {
     pub async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let bucket = Self {
-            address: format!("http://{}", listener.local_addr().unwrap()),
-            state: Arc::default(),
-        };
+        let bucket = Self::default();
         let server = bucket.clone();
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let server = server.clone();
-                let answer = service_fn(move |request| server.clone().answer(request));
-                let connection = hyper::server::conn::http1::Builder::new();
-                tokio::spawn(connection.serve_connection(TokioIo::new(stream), answer));
+        let address = serve(None, move |head, body| {
+            // Google's requests have an empty one or none, as `disable_oauth` says.
+            if let Some(signed) = head.headers.get(AUTHORIZATION) {
+                let signed = signed.to_str().unwrap();
+                let known =
+                    signed.contains(&format!("Credential={KEY}/")) || signed.trim() == "Bearer";
+                assert!(known, "{signed}");
             }
+            server.answer(&head, body)
         });
-        bucket
+        Self {
+            address: format!("http://{}", address.await),
+            ..bucket
+        }
     }
 
     /// What the environment of a Job has.
@@ -86,26 +92,15 @@ impl Bucket {
         self.state.lock().unwrap()
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
-        let (head, body) = request.into_parts();
-        let Ok(body) = body.collect().await else {
-            // Whoever sent it is gone.
-            return Ok(Response::default());
-        };
-        let body = body.to_bytes();
-        // Google's requests have an empty one or none, as `disable_oauth` says.
-        if let Some(signed) = head.headers.get(AUTHORIZATION) {
-            let signed = signed.to_str().unwrap();
-            let known = signed.contains(&format!("Credential={KEY}/")) || signed.trim() == "Bearer";
-            assert!(known, "{signed}");
-        }
-
+    /// Answers a request whose credentials were checked.
+    pub fn answer(&self, head: &Parts, body: Bytes) -> Answer {
+        let mut modified = Utc::now().trunc_subsecs(0);
         let mut state = self.state();
         let name = head.uri.path().trim_start_matches("/backups");
         let name = plain(name.trim_start_matches('/'));
         let new = [IF_NONE_MATCH.as_str(), "x-goog-if-generation-match"];
         let new = new.iter().any(|header| head.headers.contains_key(*header));
-        let (status, content) = match (head.method, name.as_str()) {
+        let (status, content) = match (head.method.clone(), name.as_str()) {
             (Method::PUT, _) if state.refusal.is_some() => {
                 let (status, answer) = state.refusal.clone().unwrap();
                 (status, answer.into())
@@ -114,12 +109,15 @@ impl Bucket {
                 (StatusCode::PRECONDITION_FAILED, Bytes::new())
             }
             (Method::PUT, _) => {
-                state.files.insert(name.clone(), body);
+                state.files.insert(name.clone(), (body, modified));
                 (StatusCode::OK, Bytes::new())
             }
             (Method::GET, "") => (StatusCode::OK, list(&state, head.uri.query().unwrap())),
             (Method::GET | Method::HEAD, _) => match state.files.get(&name) {
-                Some(content) => (StatusCode::OK, content.clone()),
+                Some((content, time)) => {
+                    modified = *time;
+                    (StatusCode::OK, content.clone())
+                }
                 None => (StatusCode::NOT_FOUND, Bytes::new()),
             },
             (Method::DELETE, _) => {
@@ -132,36 +130,87 @@ impl Bucket {
             .status(status)
             .header(ETAG, "\"1\"")
             .header("x-goog-generation", "1")
-            .header(LAST_MODIFIED, "Fri, 18 Dec 2026 02:00:00 GMT");
-        Ok(answer.body(content.into()).unwrap())
+            .header(LAST_MODIFIED, modified.format(HTTP_DATE).to_string());
+        answer.body(content.into()).unwrap()
     }
 }
 
-/// Of what is escaped in a URL, names have these.
-fn plain(text: &str) -> String {
-    let escaped = [("%2F", "/"), ("%2D", "-"), ("%2E", ".")];
-    escaped
-        .iter()
-        .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+/// Starts a server on loopback, and returns its host and port.
+pub async fn serve(
+    tls: Option<TlsAcceptor>,
+    answer: impl Fn(Parts, Bytes) -> Answer + Clone + Send + Sync + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (answer, (head, body)) = (answer.clone(), request.into_parts());
+        async move {
+            body.collect()
+                .await
+                .map(|body| answer(head, body.to_bytes()))
+        }
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (tls, service) = (tls.clone(), service.clone());
+            tokio::spawn(async move {
+                stream.set_nodelay(true).ok()?;
+                let http = hyper::server::conn::http1::Builder::new();
+                let Some(tls) = tls else {
+                    return http
+                        .serve_connection(TokioIo::new(stream), service)
+                        .await
+                        .ok();
+                };
+                let stream = tls.accept(stream).await.ok()?;
+                http.serve_connection(TokioIo::new(stream), service)
+                    .await
+                    .ok()
+            });
+        }
+    });
+    address
+}
+
+/// The fields of a query or a form.
+pub fn fields(text: impl AsRef<[u8]>) -> BTreeMap<String, String> {
+    url::form_urlencoded::parse(text.as_ref())
+        .into_owned()
+        .collect()
+}
+
+fn plain(path: &str) -> String {
+    fields(path).into_keys().collect()
 }
 
 fn list(state: &State, query: &str) -> Bytes {
-    let query = plain(query);
-    let prefix = query
-        .split('&')
-        .find_map(|part| part.strip_prefix("prefix="));
-    let mut text = "<ListBucketResult>".to_owned();
-    for (name, content) in state
+    let query = fields(query);
+    let prefix = query.get("prefix").map_or("", String::as_str);
+    let is_azure = query.contains_key("restype");
+    let mut text = String::new();
+    for (name, (content, time)) in state
         .files
         .iter()
-        .filter(|(name, _)| name.starts_with(prefix.unwrap_or_default()))
+        .filter(|(name, _)| name.starts_with(prefix))
     {
-        let (size, time) = (content.len(), "2026-12-18T02:00:00.000Z");
-        write!(
-            text,
-            "<Contents><Key>{name}</Key><Size>{size}</Size><LastModified>{time}</LastModified></Contents>"
-        )
-        .unwrap();
+        let size = content.len();
+        let written = if is_azure {
+            let time = time.format(HTTP_DATE);
+            write!(
+                text,
+                "<Blob><Name>{name}</Name><Properties><Last-Modified>{time}</Last-Modified><Content-Length>{size}</Content-Length><Content-Type/></Properties></Blob>"
+            )
+        } else {
+            write!(
+                text,
+                "<Contents><Key>{name}</Key><Size>{size}</Size><LastModified>{time:?}</LastModified></Contents>"
+            )
+        };
+        written.unwrap();
     }
-    (text + "</ListBucketResult>").into()
+    if is_azure {
+        format!("<EnumerationResults><Blobs>{text}</Blobs></EnumerationResults>").into()
+    } else {
+        format!("<ListBucketResult>{text}</ListBucketResult>").into()
+    }
 }

@@ -125,22 +125,24 @@ impl Client {
 
 /// Passes a refusal on as a response, unless `object_store` would misread its status.
 fn report(refusal: Refusal) -> Result<HttpResponse, HttpError> {
-    match (refusal.status.as_u16(), refusal.code.as_str()) {
+    let status = match (refusal.status.as_u16(), refusal.code.as_str()) {
         (409, "ConditionalRequestConflict" | "OperationAborted")
         | (400, "RequestTimeout" | "BadDigest" | "IDPCommunicationError") => {
             return Err(HttpError::new(HttpErrorKind::Request, refusal));
         }
-        (409, code) if code.ends_with("AlreadyExists") => {}
+        (409, code) if code.ends_with("AlreadyExists") => refusal.status,
+        // The other clouds report a locked file as denied access.
+        (409, code) if code.starts_with("BlobImmutable") => StatusCode::FORBIDDEN,
         // It would drop the text of a redirect, take any conflict for an existing file and a missing
         // bucket for a missing file, and retry every server error.
         (301..=303 | 307 | 308 | 409 | 501 | 505 | 507, _)
         | (_, "NoSuchBucket" | "ContainerNotFound" | "NotImplemented") => {
             return Err(permanent(refusal));
         }
-        _ => {}
-    }
+        _ => refusal.status,
+    };
     let mut response = HttpResponse::new(refusal.to_string().into());
-    *response.status_mut() = refusal.status;
+    *response.status_mut() = status;
     Ok(response)
 }
 

@@ -47,10 +47,13 @@ fn only_temporary_errors_are_retried() {
                 ("409 Conflict", "BlobImmutableDueToPolicy", "locked"),
                 ("301 Moved Permanently", "PermanentRedirect", "region"),
             ] {
-                // A second attempt of either would succeed or leave the other no failure.
-                pod.cloud.state().failures = vec![(status[..3].parse().unwrap(), code); 2];
+                // A second attempt would succeed.
+                let fail_once =
+                    || pod.cloud.state().failures = vec![(status[..3].parse().unwrap(), code)];
                 let cause = format!("{status}, {code}: ");
+                fail_once();
                 assert_error(&save(&archive).await.unwrap_err(), &cause, remedy);
+                fail_once();
                 assert_error(&archive.points().await.unwrap_err(), &cause, remedy);
             }
             pod.cloud.state().failures = vec![

@@ -64,8 +64,8 @@ fn by_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let steps: Vec<Step> = observed.objects.iter().filter_map(change).collect();
     match &observed.cluster {
         Cluster::Ready { .. } => {}
-        // What was made goes on by itself.
-        Cluster::NotReady { .. } if steps.is_empty() => {}
+        // Only the first backup waits. The follower must be running when the broker comes back.
+        Cluster::NotReady { .. } if !steps.contains(&Step::Apply(Object::Job)) => {}
         // The steps suspend the schedule, so that no run fails or counts as overdue.
         cluster @ Cluster::Stopped { .. } => {
             return Decision::waiting(
@@ -164,11 +164,9 @@ fn first(observed: &Observation) -> Decision<Step> {
 }
 
 fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
-    let is_starting =
-        observed.recorded == Some(Phase::Pending) && cause.reason == Reason::ClusterNotReady;
     let phase = match Phase::waiting(observed.recorded) {
         // One that has saved records serves, although the status may not say so.
-        Phase::Pending if observed.last().is_some() && !is_starting => Phase::Degraded,
+        Phase::Pending if observed.last().is_some() => Phase::Degraded,
         phase => phase,
     };
     Decision::waiting(Kind::Backup, observed.recorded, phase, cause)

@@ -192,7 +192,10 @@ fn each_guard_on_a_spec_is_missed_when_it_is_taken_out() {
         ),
         (
             Reason::BrokerCannotServeTls,
-            candidate(|c| (c.capabilities, c.requested.tls) = (standalone(), true)),
+            candidate(|c| {
+                (c.capabilities, c.accepted) = (standalone(), None);
+                (c.capabilities.clustering, c.requested.tls) = (true, true);
+            }),
         ),
         (
             Reason::BrokerCannotAuthenticate,

@@ -374,7 +374,7 @@ fn a_broker_hands_over_what_it_leads_before_it_restarts() {
             uid: "pod-2".to_owned()
         }]
     );
-    assert_eq!(rollout::ahead(&observed).len(), 1);
+    assert_eq!(decide(&observed, now()).plan.len(), 1);
 }
 
 #[test]

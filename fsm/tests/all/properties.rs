@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use crate::common::{clustered, now, refusal, sound};
+use crate::common::{self, clustered, now, refusal, sound};
 use chrono::Duration;
 use proptest::collection::vec;
 use proptest::option;
@@ -480,10 +480,10 @@ fn observation() -> impl Strategy<Value = Observation> {
 #[test]
 fn any_observation_of_a_cluster_is_decided_safely() {
     check("cluster", observation(), |o| {
-        let decision = cluster::decide(&o, now());
-        prop_assert_eq!(&decision, &cluster::decide(&o, now()));
+        let decision = common::next(&o, now());
+        prop_assert_eq!(&decision, &common::next(&o, now()));
         crate::common::cluster_holds(&o, &decision).map_err(TestCaseError::fail)?;
-        let erased = cluster::decide(
+        let erased = common::next(
             &Observation {
                 recorded: None,
                 ..o
@@ -513,7 +513,7 @@ fn brokers_beyond_the_wanted_number_change_nothing_about_a_restart() {
 #[test]
 fn a_failed_step_leaves_a_decision_that_may_be_recorded() {
     check("failed", (observation(), ".{0,20}"), |(o, error)| {
-        let decision = cluster::decide(&o, now());
+        let decision = common::next(&o, now());
         for step in &decision.steps {
             let failed = cluster::step_failed(&decision, step, &error);
             prop_assert!(failed.illegal_transition.is_none() && failed.steps.is_empty());

@@ -21,10 +21,10 @@ use chrono::{DateTime, Duration, Utc};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{
     Admission, Answer, Broker, Capabilities, Claim, Container, LastExit, Membership, MissingPod,
-    Object, Observation, Partitions, Pod, Presence, ReclaimPolicy, Resize, StatefulSet,
-    Unschedulable, Usage, diagnosis,
+    Object, Observation, Operations, Partitions, Pod, Presence, ReclaimPolicy, Resize, StatefulSet,
+    Step, Unschedulable, Usage, decide_next, diagnosis,
 };
-use rivven_fsm::{Cause, Phase, Reason};
+use rivven_fsm::{Cause, Decision, Phase, Reason};
 
 pub use invariants::{cluster_holds, cluster_holds_at, sound};
 
@@ -394,4 +394,9 @@ pub fn well(broker: &Broker) -> bool {
 /// Every phase an object may have recorded, and none.
 pub fn phases() -> impl Iterator<Item = Option<Phase>> {
     std::iter::once(None).chain(Phase::ALL.into_iter().map(Some))
+}
+
+/// Decides without the forecast of `Decision::plan`, which would multiply the time of an enumeration.
+pub fn next(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+    decide_next(observed, &Operations::default(), now)
 }

@@ -7,7 +7,7 @@ use rivven_fsm::cluster::{
 
 use super::{OBJECTS, every_broker_state, from_every_phase, presence};
 use crate::common::{
-    State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
+    self, State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
 };
 
 /// What a StatefulSet and the claims may be like together: claims matter most where no StatefulSet
@@ -110,9 +110,9 @@ fn a_refused_spec_is_said_and_the_accepted_one_goes_on() {
                 every_object_class(&base, &[false, true], |o| {
                     visited += from_every_phase(o, &recorded);
                     if matches!(o.admission, Admission::Kept(_)) {
-                        let kept = cluster::decide(o, now());
+                        let kept = common::next(o, now());
                         o.admission = Admission::Accepted;
-                        let accepted = cluster::decide(o, now());
+                        let accepted = common::next(o, now());
                         assert_eq!(
                             (kept.phase, kept.steps),
                             (accepted.phase, accepted.steps),
@@ -134,7 +134,7 @@ fn four_brokers_roll_one_at_a_time() {
     every_broker_state(4, |states| {
         let mut o = cluster(states);
         visited += from_every_phase(&mut o, &recorded);
-        restarts += u64::from(!cluster::decide(&o, now()).steps.is_empty());
+        restarts += u64::from(!common::next(&o, now()).steps.is_empty());
     });
     println!("cluster of four: states visited: {visited}, with a restart: {restarts}");
     assert!(
@@ -151,14 +151,14 @@ fn no_partition_falls_below_its_minimum_because_of_us() {
         let classes = partition_classes(replicas);
         every_broker_state(replicas, |states| {
             let mut o = cluster(states);
-            let unreplicated = cluster::decide(&o, now()).steps;
+            let unreplicated = common::next(&o, now()).steps;
             if replicas == 4 && unreplicated.is_empty() {
                 return;
             }
             for (_, partitions) in &classes {
                 o.partitions = partitions.clone();
                 visited += from_every_phase(&mut o, &recorded);
-                let steps = cluster::decide(&o, now()).steps;
+                let steps = common::next(&o, now()).steps;
                 let hands_over = matches!(steps[..], [Step::ElectLeaders { .. }]);
                 handed += u64::from(hands_over);
                 restarts += u64::from(!steps.is_empty() && !hands_over);
@@ -223,7 +223,7 @@ fn a_volume_is_adopted_only_when_asked() {
                 o.adopt_volumes = adopt;
                 o.brokers = vec![broker(0, State::Absent, true, Some(claim(0, ours, true)))];
                 o.brokers[0].claim.as_mut().unwrap().deleting = deleting;
-                let decision = cluster::decide(&o, now());
+                let decision = common::next(&o, now());
                 cluster_holds(&o, &decision).unwrap();
                 let adopted = decision
                     .steps

@@ -1,10 +1,10 @@
 //! Clusters whose brokers report any membership.
 
 use rivven_fsm::Reason;
-use rivven_fsm::cluster::{self, Answer, Membership, Step};
+use rivven_fsm::cluster::{Answer, Membership, Step};
 
 use super::from_every_phase;
-use crate::common::{State, cluster, members, now, phases, said};
+use crate::common::{self, State, cluster, members, now, phases, said};
 
 /// What a broker may say of the cluster it is in, if it says anything.
 fn said_of_members(replicas: u32) -> Vec<Option<(Membership, bool)>> {
@@ -51,7 +51,7 @@ fn a_cluster_is_begun_once_and_by_all() {
                     rest /= classes.len();
                 }
                 visited += from_every_phase(&mut o, &recorded);
-                let decision = cluster::decide(&o, now());
+                let decision = common::next(&o, now());
                 begun += decision
                     .steps
                     .iter()

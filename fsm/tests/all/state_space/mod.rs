@@ -5,15 +5,17 @@ mod brokers;
 mod canary;
 mod connects;
 mod formation;
+mod operations;
+mod rebuild;
 mod restore;
 mod restores;
 mod scaling;
 mod topics;
 
-use rivven_fsm::cluster::{self, Observation, Presence};
+use rivven_fsm::cluster::{Observation, Presence};
 use rivven_fsm::{Kind, Phase, topic};
 
-use crate::common::{State, cluster_holds, now, phases};
+use crate::common::{self, State, cluster_holds, now, phases};
 
 pub const OBJECTS: [&str; 6] = [
     "current", "missing", "drifted", "foreign", "unknown", "deleting",
@@ -38,15 +40,11 @@ pub fn presence(class: &str) -> Presence {
 /// the phase.
 pub fn from_every_phase(o: &mut Observation, phases: &[Option<Phase>]) -> u64 {
     o.recorded = None;
-    let erased = cluster::decide(o, now());
-    assert_eq!(
-        erased,
-        cluster::decide(o, now()),
-        "not deterministic: {o:?}"
-    );
+    let erased = common::next(o, now());
+    assert_eq!(erased, common::next(o, now()), "not deterministic: {o:?}");
     for recorded in phases {
         o.recorded = *recorded;
-        let decision = cluster::decide(o, now());
+        let decision = common::next(o, now());
         if let Err(what) = cluster_holds(o, &decision) {
             panic!("{what}\n{o:#?}\n{decision:#?}");
         }
@@ -83,6 +81,9 @@ pub fn clusters() -> Vec<topic::Cluster> {
         },
         topic::Cluster::NotAllowed,
         topic::Cluster::Terminating,
+        topic::Cluster::Stopped {
+            uid: "here".to_owned(),
+        },
         topic::Cluster::NotReady {
             uid: "here".to_owned(),
             phase: Phase::Degraded,

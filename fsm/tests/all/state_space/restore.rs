@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rivven_fsm::cluster::{self, Object, Observation, Presence, ReclaimPolicy, Restore, Step};
+use rivven_fsm::cluster::{Object, Observation, Presence, ReclaimPolicy, Restore, Step};
 use rivven_fsm::{Phase, Reason};
 
-use crate::common::{State, claim, cluster, cluster_holds, now, pod};
+use crate::common::{self, State, claim, cluster, cluster_holds, now, pod};
 use rivven_fsm::cluster::{Deletion, Restored};
 
 /// A backup, by number.
@@ -241,7 +241,7 @@ impl World {
     /// The operator looks, and does so many of its steps before it ends.
     fn operate(self, most: usize) -> (Self, usize, Reason) {
         let observed = self.observe();
-        let decision = cluster::decide(&observed, now());
+        let decision = common::next(&observed, now());
         cluster_holds(&observed, &decision)
             .unwrap_or_else(|what| panic!("{what}\n{self:?}\n{decision:#?}"));
         let mut next = self;
@@ -295,7 +295,7 @@ fn a_broker_that_outlived_its_stateful_set_is_asked_again_during_a_restore() {
         failed: None,
         running: None,
     });
-    let decision = rivven_fsm::cluster::decide(&o, now());
+    let decision = common::next(&o, now());
     assert_eq!(decision.reason, Reason::Restoring);
     assert!(decision.requeue.is_some());
 }

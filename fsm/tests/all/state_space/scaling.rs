@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use chrono::Duration;
 use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{self, Answer, Membership, Move, Observation, Partitions, ReclaimPolicy};
+use rivven_fsm::cluster::{Answer, Membership, Move, Observation, Partitions, ReclaimPolicy};
 
 use super::from_every_phase;
-use crate::common::{State, claim, cluster, now, partition, phases};
+use crate::common::{self, State, claim, cluster, now, partition, phases};
 
 /// What of the highest broker decisions about scaling tell apart.
 #[derive(Clone, Copy, Debug)]
@@ -157,7 +157,7 @@ fn brokers_come_and_go_one_at_a_time_and_nothing_is_left_behind() {
                                 crate::common::OLD.clone_into(&mut pod.revision);
                             }
                             visited += from_every_phase(&mut o, &recorded);
-                            for step in cluster::decide(&o, now()).steps {
+                            for step in common::next(&o, now()).steps {
                                 *steps.entry(step.name()).or_default() += 1;
                             }
                         }
@@ -193,6 +193,6 @@ fn a_surplus_broker_that_claims_to_lead_too_keeps_the_cluster_from_ready() {
         o.brokers[ordinal as usize].answer = said(true, true);
         knows(&mut o, ordinal, members(ordinal + 1));
     }
-    let decision = rivven_fsm::cluster::decide(&o, now());
+    let decision = common::next(&o, now());
     assert_eq!(decision.reason, rivven_fsm::Reason::MembershipDiffers);
 }

@@ -79,7 +79,7 @@ pub fn sound<S: PartialEq + std::fmt::Debug>(
         .condition(ConditionType::SpecAccepted)
         .is_some_and(|c| c.status == ConditionStatus::False);
     hold!(
-        d.phase != Phase::Ready || d.reason == Reason::AsWanted || refused,
+        d.phase != Phase::Ready || matches!(d.reason, Reason::AsWanted | Reason::Paused) || refused,
         "phase Ready with {}",
         d.reason
     );
@@ -157,7 +157,13 @@ pub fn cluster_holds_at(
             o.admission
         );
     }
-    if says_ready(d) {
+    if says_ready(d) && o.paused {
+        let running = o.stateful_set.as_ref().map_or(0, |set| set.replicas);
+        hold!(
+            running > 0 && (0..running).all(|ordinal| o.broker(ordinal).is_some_and(well)),
+            "paused and Ready with a broker that is not well"
+        );
+    } else if says_ready(d) {
         ready_holds(o)?;
     }
     // Nothing in Kubernetes tells when a broker becomes well whose pod was ready all the time.

@@ -80,6 +80,9 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             return Err("a step without a canary".to_owned());
         }
+        Step::ResizePod { .. } | Step::RecordRebuild(_) => {
+            return Err("a step without an operation".to_owned());
+        }
         Step::MarkFormed => {
             hold!(!o.formed, "marked twice");
             hold!(

@@ -18,6 +18,7 @@ use rivven_fsm::cluster::{
 use rivven_fsm::{Cause, Decision, Kind, Phase, Reason};
 
 use super::{cluster_holds_at, clustered, now};
+use crate::common;
 
 /// How many brokers there may ever be.
 pub const MOST: u32 = 6;
@@ -423,7 +424,7 @@ impl World {
     pub fn operate(&mut self) -> Result<Decision<Step>, String> {
         let observed = self.observe();
         self.clock += Duration::seconds(1);
-        let decision = cluster::decide(&observed, self.clock);
+        let decision = common::next(&observed, self.clock);
         cluster_holds_at(&observed, &decision, self.clock)
             .map_err(|what| format!("{what}: {observed:#?} {decision:#?}"))?;
         let (away, told) = (self.away(), self.voters.len());

@@ -1,252 +1,173 @@
-//! What becomes of each step of the operator.
+//! Checks and applies the steps of the operator. Their observable effect is that of `effects::apply`.
 
 use std::collections::BTreeSet;
 
-use rivven_fsm::cluster::{Object, Pod, Presence, Resize, Step};
+use rivven_fsm::cluster::{
+    Claim, Object, Observation, Operations, Pod, Presence, Resize, Step, effects,
+};
 
 use super::{Set, World};
 
 impl World {
-    #[allow(
-        clippy::too_many_lines,
-        reason = "a list of steps and of what comes of each"
-    )]
     pub(super) fn carry_out(&mut self, step: &Step) -> Result<(), String> {
         self.steps.push(step.clone());
+        if !self.accepts(step) {
+            return Err(format!("{step:?} is refused: {self:#?}"));
+        }
+        let mut seen = self.observe();
+        effects::apply(&mut seen, &mut Operations::default(), step);
+        self.apply_unobserved(step, &seen);
+        self.store(seen);
+        Ok(())
+    }
+
+    /// Whether the API server or the broker accepts the step, and it is safe.
+    fn accepts(&self, step: &Step) -> bool {
         match step {
-            Step::AddFinalizer => self.finalizer = true,
-            Step::RemoveFinalizer => self.finalizer = false,
-            Step::Apply(Object::StatefulSet) => {
-                let (template, size) = (self.in_force().to_owned(), self.size_in_force());
-                let (halted, to_be_proven) = (self.halt().is_some(), self.to_be_proven());
-                let before = self.set.take();
-                // As observed when the spec changes: what every broker runs well on is then what
-                // there is to go back to.
-                let well = |set: &Set| {
-                    let on = |pod: &Option<Pod>| {
-                        pod.as_ref()
-                            .is_some_and(|p| p.is_up() && p.revision == set.template)
-                    };
-                    self.wanted_pods().all(on).then(|| set.template.clone())
-                };
-                let changes = before.as_ref().is_some_and(|set| set.template != template);
-                let proven = match &before {
-                    Some(set) if changes || to_be_proven => {
-                        well(set).or_else(|| set.proven.clone())
-                    }
-                    Some(set) => set.proven.clone(),
-                    None => None,
-                };
-                self.set = Some(Set {
-                    template,
-                    observed: before.as_ref().and_then(|set| set.observed.clone()),
-                    proven,
-                    replicas: before.as_ref().map_or(self.replicas, |set| set.replicas),
-                    claims: before.as_ref().map_or(size, |set| set.claims),
-                    halted: before.and_then(|set| set.halted).filter(|_| halted),
-                    deleting: false,
-                });
-            }
-            Step::Apply(object) => {
-                for (other, is) in &mut self.objects {
-                    if other == object {
-                        *is = Presence::Current;
-                    }
-                }
-            }
-            Step::DeleteObject { object, .. } => self.objects.retain(|(other, _)| other != object),
-            Step::CreateVolume | Step::ReleaseVolume { .. } => {
-                return Err("this cluster begins with no backup".to_owned());
-            }
-            Step::AdoptVolume { claim, .. } => {
-                self.claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|c| c.name == *claim)
-                    .for_each(|c| c.ours = true);
+            Step::CreateVolume
+            | Step::ReleaseVolume { .. }
+            | Step::CreateCanary { .. }
+            | Step::RecordCanary(_)
+            | Step::ResizePod { .. }
+            | Step::RecordRebuild(_) => false,
+            Step::HaltRollout { .. } | Step::Scale { .. } | Step::DeleteStatefulSet { .. } => {
+                self.set.is_some()
             }
             Step::Bootstrap { founder } => {
-                let founder = *founder as usize;
-                if self.told.iter().any(|told| *told) || !self.runs(founder) {
-                    return Err(format!(
-                        "bootstrap of a cluster that is one already: {:?}",
-                        self.told
-                    ));
-                }
-                self.told[founder] = true;
-                self.voters = (0..self.replicas).collect();
-                self.bootstraps += 1;
+                !self.told.contains(&true) && self.runs(*founder as usize)
             }
-            Step::CreateCanary { .. } | Step::RecordCanary(_) => {
-                return Err("this world has no canary".to_owned());
+            Step::ElectLeaders { leaders } => leaders
+                .iter()
+                .all(|it| self.in_sync(&it.topic, it.partition).contains(&it.to)),
+            Step::Reassign {
+                topic,
+                partition,
+                replicas,
+            } => self
+                .in_sync(topic, *partition)
+                .iter()
+                .any(|replica| replicas.contains(replica)),
+            Step::ExpandVolume { claim, bytes, .. } => self
+                .claims
+                .iter()
+                .flatten()
+                .all(|it| it.name != *claim || it.capacity <= Some(*bytes)),
+            Step::RecordGrowth { bytes, .. } => {
+                *bytes <= Some(self.size_in_force()) || self.is_full()
             }
-            Step::MarkFormed => self.formed = true,
-            Step::ElectLeaders { leaders } => {
-                for l in leaders {
-                    let mut led = self
-                        .partitions
-                        .iter_mut()
-                        .filter(|p| p.topic == l.topic && p.id == l.partition);
-                    match led.find(|p| p.in_sync.contains(&l.to)) {
-                        Some(partition) => partition.leader = Some(l.to),
-                        None => return Err(format!("{l:?} is not in sync")),
-                    }
-                }
+            Step::AddLearner { ordinal } => {
+                self.leader().is_some() && !self.learners.contains(ordinal)
             }
+            Step::ChangeVoters { voters } => {
+                let mut ordinals = voters.iter().map(|ordinal| *ordinal as usize);
+                let able = ordinals
+                    .clone()
+                    .filter(|o| self.runs(*o) && self.told[*o])
+                    .count();
+                self.leader().is_some()
+                    && 2 * able > voters.len()
+                    && ordinals.all(|o| self.is_member(o))
+            }
+            Step::RestartPod { ordinal, uid } => self.pods[*ordinal as usize]
+                .as_ref()
+                .is_some_and(|pod| pod.uid == *uid),
+            _ => true,
+        }
+    }
+
+    fn in_sync(&self, topic: &str, id: u32) -> &[u32] {
+        let found = self
+            .partitions
+            .iter()
+            .find(|it| &*it.topic == topic && it.id == id);
+        found.map_or(&[], |it| &it.in_sync)
+    }
+
+    /// Updates the state from which observations are derived: templates, and the brokers' volumes.
+    fn apply_unobserved(&mut self, step: &Step, seen: &Observation) {
+        match step {
+            Step::Apply(Object::StatefulSet) => self.write_template(),
             Step::HaltRollout {
                 broker,
                 revision,
                 message,
                 ..
             } => {
-                let Some(set) = &mut self.set else {
-                    return Err("no StatefulSet to halt".to_owned());
-                };
-                set.halted = Some((revision.clone(), *broker, message.clone()));
-            }
-            Step::ExpandVolume { claim, bytes, .. } => {
-                for it in self
-                    .claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|it| it.name == *claim)
-                {
-                    if *bytes < it.capacity.unwrap_or(0) {
-                        return Err(format!(
-                            "the API server lets no claim shrink: {it:?} to {bytes}"
-                        ));
-                    }
-                    (it.requested, it.asked, it.resize) =
-                        (*bytes, Some(*bytes), Resize::NotReported);
+                if let Some(set) = &mut self.set {
+                    set.halted = Some((revision.clone(), *broker, message.clone()));
                 }
             }
-            Step::TryExpansion { .. } => {}
-            Step::RecordGrowth { claim, bytes, .. } => {
-                if bytes.is_some_and(|bytes| bytes > self.size_in_force()) && !self.is_full() {
-                    return Err(format!(
-                        "grown to {bytes:?} by figures of the past: {self:#?}"
-                    ));
-                }
-                self.claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|it| it.name == *claim)
-                    .for_each(|it| it.grows_to = *bytes);
+            Step::Bootstrap { founder } => {
+                self.told[*founder as usize] = true;
+                self.bootstraps += 1;
             }
-            Step::OrphanStatefulSet { .. } => self.set = None,
-            Step::Scale { replicas, .. } => {
-                let Some(set) = &mut self.set else {
-                    return Err("no StatefulSet to scale".to_owned());
-                };
-                set.replicas = *replicas;
-            }
-            Step::AddLearner { ordinal } => {
-                if self.leader().is_none() || !self.learners.insert(*ordinal) {
-                    return Err(format!("broker {ordinal} cannot learn, or learns already"));
-                }
-                // Whatever it knew is replaced when it has caught up.
-                self.told[*ordinal as usize] = false;
-            }
-            Step::ChangeVoters { voters } => self.change_voters(voters)?,
+            // Whatever it knew is replaced when it has caught up.
+            Step::AddLearner { ordinal } => self.told[*ordinal as usize] = false,
             Step::TransferController { to } => self.heir = Some(*to as usize),
-            Step::RecordMoves { moves } => self.moves.clone_from(moves),
-            Step::Reassign {
-                topic,
-                partition,
-                replicas,
-            } => self.reassign(topic, *partition, replicas)?,
-            Step::RecordEmpty { claim, since, .. } => {
-                self.claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|c| c.name == *claim)
-                    .for_each(|c| c.empty_since = *since);
-            }
-            Step::RestartPod { ordinal, uid } => {
-                let pod = self
-                    .pods
-                    .get_mut(*ordinal as usize)
-                    .and_then(Option::as_mut);
-                match pod {
-                    Some(pod) if pod.uid == *uid => pod.terminating = true,
-                    other => {
-                        return Err(format!(
-                            "the API server refuses the eviction of {uid}: {other:?}"
-                        ));
-                    }
-                }
-            }
-            Step::DeletePod { ordinal, .. } => {
-                self.pods[*ordinal as usize]
-                    .iter_mut()
-                    .for_each(|pod| pod.terminating = true);
-            }
-            Step::DeleteStatefulSet { .. } => {
-                let Some(set) = &mut self.set else {
-                    return Err("no StatefulSet to delete".to_owned());
-                };
-                set.deleting = true;
-            }
-            Step::KeepVolume { claim, .. } => {
-                self.claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|c| c.name == *claim)
-                    .for_each(|c| c.application = None);
-            }
-            Step::DeleteVolume { claim, .. } => {
-                self.claims
-                    .iter_mut()
-                    .flatten()
-                    .filter(|c| c.name == *claim)
-                    .for_each(|c| c.deleting = true);
-            }
+            _ => {}
         }
-        Ok(())
+        if matches!(
+            step,
+            Step::Bootstrap { .. } | Step::AddLearner { .. } | Step::ChangeVoters { .. }
+        ) {
+            (self.voters, self.learners) = effects::members(seen);
+        }
     }
 
-    fn change_voters(&mut self, wanted: &[u32]) -> Result<(), String> {
-        let wanted: BTreeSet<u32> = wanted.iter().copied().collect();
-        let votes = |voters: &BTreeSet<u32>| {
-            let able = voters
-                .iter()
-                .filter(|o| self.runs(**o as usize) && self.told[**o as usize])
-                .count();
-            2 * able > voters.len()
-        };
-        if self.leader().is_none()
-            || !votes(&wanted)
-            || !wanted.iter().all(|o| self.is_member(*o as usize))
-        {
-            return Err(format!(
-                "{wanted:?} cannot vote: {:?} {:?}",
-                self.voters, self.learners
-            ));
+    fn store(&mut self, seen: Observation) {
+        if let Some(partitions) = seen.known_partitions() {
+            self.partitions = partitions.to_vec();
         }
-        self.learners.retain(|learner| !wanted.contains(learner));
-        self.voters = wanted;
-        Ok(())
+        (self.finalizer, self.formed, self.moves) = (seen.finalizer, seen.formed, seen.moves);
+        self.objects = seen.objects;
+        self.objects
+            .retain(|(object, _)| *object != Object::StatefulSet);
+        self.set = self
+            .set
+            .take()
+            .zip(seen.stateful_set)
+            .map(|(set, seen)| Set {
+                replicas: seen.replicas,
+                deleting: seen.deleting,
+                ..set
+            });
+        for broker in seen.brokers {
+            self.pods[broker.ordinal as usize] = broker.pod;
+            // The time of observations stands still here, so a volume would never grow a second time.
+            self.claims[broker.ordinal as usize] = broker.claim.map(|claim| Claim {
+                asked_at: None,
+                ..claim
+            });
+        }
     }
 
-    /// As the broker does it: whoever leaves is no longer in sync, and one that is must be left.
-    fn reassign(&mut self, topic: &str, id: u32, wanted: &[u32]) -> Result<(), String> {
-        let found = self
-            .partitions
-            .iter_mut()
-            .find(|p| &*p.topic == topic && p.id == id);
-        let Some(found) = found else {
-            return Err(format!("{topic}/{id} is not there"));
+    fn write_template(&mut self) {
+        let (template, size) = (self.in_force().to_owned(), self.size_in_force());
+        let (halted, to_be_proven) = (self.halt().is_some(), self.to_be_proven());
+        let before = self.set.take();
+        // As observed when the spec changes: what every broker runs well on is then what
+        // there is to go back to.
+        let well = |set: &Set| {
+            let on = |pod: &Option<Pod>| {
+                pod.as_ref()
+                    .is_some_and(|p| p.is_up() && p.revision == set.template)
+            };
+            self.wanted_pods().all(on).then(|| set.template.clone())
         };
-        found.replicas = wanted.to_vec();
-        found.in_sync.retain(|replica| wanted.contains(replica));
-        found.leader = found
-            .leader
-            .filter(|leader| found.in_sync.contains(leader))
-            .or(found.in_sync.first().copied());
-        if found.in_sync.is_empty() {
-            Err(format!("{found} lost every record"))
-        } else {
-            Ok(())
-        }
+        let changes = before.as_ref().is_some_and(|set| set.template != template);
+        let proven = match &before {
+            Some(set) if changes || to_be_proven => well(set).or_else(|| set.proven.clone()),
+            Some(set) => set.proven.clone(),
+            None => None,
+        };
+        self.set = Some(Set {
+            template,
+            observed: before.as_ref().and_then(|set| set.observed.clone()),
+            proven,
+            replicas: before.as_ref().map_or(self.replicas, |set| set.replicas),
+            claims: before.as_ref().map_or(size, |set| set.claims),
+            halted: before.and_then(|set| set.halted).filter(|_| halted),
+            deleting: false,
+        });
     }
 }

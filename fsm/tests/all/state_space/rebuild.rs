@@ -1,0 +1,307 @@
+//! Every order of the events around a lost volume. The operator may be killed after any write.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage, is_placeholder};
+use rivven_fsm::cluster::{
+    Claim, Membership, Object, Observation, Operations, Pod, Presence, Restore, Restored, Step,
+    decide_next, effects,
+};
+use rivven_fsm::{Phase, Reason};
+
+use crate::common::{State, WANTED, broker, claim, cluster, knows, now, pod, standalone};
+
+const DELAY: Duration = Duration::from_mins(1);
+
+/// The content of the claim's volume.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Disk {
+    Blank,
+    BeingWritten,
+    Written,
+    Complete,
+}
+
+#[derive(Clone, Debug)]
+struct World {
+    seen: Observation,
+    operations: Operations,
+    disk: Disk,
+    unreachable: bool,
+    /// The Job fails until a person chooses a time.
+    diverged: bool,
+    /// Somebody has deleted a claim.
+    deleted: bool,
+}
+
+type Event = fn(&mut World) -> Option<()>;
+
+/// What may happen at any time.
+const FAULTS: [Event; 7] = [
+    |w| {
+        w.claim()?.deleting = true;
+        w.deleted = true;
+        Some(())
+    },
+    |w| w.pod().map(|pod| pod.terminating = true),
+    |w| {
+        w.scheduled_pod()?.ready = false;
+        w.unreachable = true;
+        Some(())
+    },
+    |w| w.seen.stateful_set.as_mut().map(|set| set.deleting = true),
+    |w| (!w.seen.paused).then(|| w.seen.paused = true),
+    |w| {
+        w.operations
+            .rebuild
+            .backup_running
+            .then(|| w.diverged = true)
+    },
+    // A person binds a new claim to the old volume.
+    |w| {
+        w.claim().is_none().then(|| {
+            (w.seen.brokers[0].claim, w.disk) = (Some(claim(0, true, true)), Disk::Complete);
+        })
+    },
+];
+
+/// What happens sooner or later. Until it does, the follower is behind or the node is unreachable.
+const PROGRESS: [Event; 10] = [
+    World::stateful_set_controller,
+    World::start_pod,
+    |w| {
+        let can_stop = !w.unreachable || w.scheduled_pod().is_none();
+        w.seen.brokers[0]
+            .pod
+            .take_if(|pod| pod.terminating && can_stop)
+            .map(drop)
+    },
+    |w| {
+        let is_unused = w.scheduled_pod().is_none();
+        w.seen.brokers[0]
+            .claim
+            .take_if(|claim| claim.deleting && is_unused)
+            .map(|_| w.disk = Disk::Blank)
+    },
+    |w| (w.disk == Disk::BeingWritten && !w.diverged).then(|| w.disk = Disk::Written),
+    |w| {
+        let rebuild = &mut w.operations.rebuild;
+        rebuild.backup_running = !rebuild.stage.suspends_backups();
+        Some(())
+    },
+    |w| {
+        matches!(w.operations.rebuild.stage, Stage::Lost { .. }).then(|| {
+            w.operations.rebuild.stage = Stage::Lost {
+                since: now() - DELAY,
+            }
+        })
+    },
+    |w| w.unreachable.then(|| w.unreachable = false),
+    |w| w.seen.paused.then(|| w.seen.paused = false),
+    |w| {
+        let rebuild = &mut w.operations.rebuild;
+        (w.diverged || rebuild.mode == Some(Mode::OnRequest))
+            .then(|| (rebuild.requested, w.diverged) = (true, false))
+    },
+];
+
+impl World {
+    fn new(mode: Mode) -> Self {
+        let (mut seen, mut operations) = (cluster(&[State::Well]), Operations::default());
+        seen.capabilities = standalone();
+        knows(&mut seen, 0, Membership::Alone);
+        let rebuild = &mut operations.rebuild;
+        (rebuild.mode, rebuild.stage, rebuild.creates_placeholders) =
+            (Some(mode), Stage::Protected, true);
+        operations.same_template = true;
+        Self {
+            seen,
+            operations,
+            disk: Disk::Complete,
+            unreachable: false,
+            diverged: false,
+            deleted: false,
+        }
+    }
+
+    fn claim(&mut self) -> Option<&mut Claim> {
+        self.seen.brokers[0].claim.as_mut()
+    }
+
+    fn pod(&mut self) -> Option<&mut Pod> {
+        self.seen.brokers[0].pod.as_mut()
+    }
+
+    fn scheduled_pod(&mut self) -> Option<&mut Pod> {
+        self.pod().filter(|pod| pod.unschedulable.is_none())
+    }
+
+    fn stateful_set_controller(&mut self) -> Option<()> {
+        let is_deleting = self.seen.stateful_set.as_ref()?.deleting;
+        let it = &mut self.seen.brokers[0];
+        match &mut it.pod {
+            Some(pod) if is_deleting => pod.terminating = true,
+            None if is_deleting => self.seen.stateful_set = None,
+            _ => {
+                let is_blank = !self.operations.rebuild.creates_placeholders;
+                let volume = Some(if is_blank { "blank" } else { NO_VOLUME }.to_owned());
+                it.claim.get_or_insert(Claim {
+                    volume,
+                    ..claim(0, true, is_blank)
+                });
+                it.pod = it
+                    .pod
+                    .take()
+                    .or(broker(0, State::Unschedulable, true, None).pod);
+            }
+        }
+        Some(())
+    }
+
+    fn start_pod(&mut self) -> Option<()> {
+        self.claim()
+            .filter(|claim| claim.bound && !claim.deleting)?;
+        let is_reachable = !self.unreachable;
+        *self.pod().filter(|pod| !pod.terminating && is_reachable)? = pod(0, WANTED, true);
+        Some(())
+    }
+
+    /// Derives the rest of the observation, as the operator's observer does.
+    fn observed(mut self) -> Self {
+        let presence = match &mut self.seen.stateful_set {
+            None => Presence::Missing,
+            Some(set) => {
+                (set.uid, set.proven, set.update_revision) =
+                    ("set".to_owned(), false, Some(WANTED.to_owned()));
+                if set.deleting {
+                    Presence::Deleting
+                } else {
+                    Presence::Current
+                }
+            }
+        };
+        self.seen.objects = vec![(Object::StatefulSet, presence)];
+        let is_rebuilding = self.operations.rebuild.stage.suspends_backups();
+        let done = (self.disk == Disk::Written).then(|| Restored {
+            point: String::new(),
+            records: 0,
+        });
+        self.seen.restore = match (self.seen.claim(0), self.disk) {
+            _ if self.seen.stateful_set.is_some() => None,
+            (None, _) => is_rebuilding.then_some(Restore::Wanted),
+            (Some(claim), Disk::BeingWritten | Disk::Written) if !claim.deleting => {
+                Some(Restore::Writing {
+                    done,
+                    failed: self.diverged.then(|| Box::new(pod(0, "", false))),
+                    running: None,
+                })
+            }
+            _ => None,
+        };
+        self
+    }
+
+    /// Returns the worlds after each write of one reconcile.
+    fn reconcile(&self) -> Vec<Self> {
+        let (mut world, mut after) = (self.clone(), Vec::new());
+        for step in decide_next(&self.seen, &self.operations, now()).steps {
+            world.check(&step);
+            effects::apply(&mut world.seen, &mut world.operations, &step);
+            match step {
+                Step::CreateVolume => {
+                    (world.seen.brokers[0].claim, world.disk) =
+                        (Some(claim(0, true, true)), Disk::BeingWritten);
+                }
+                Step::ReleaseVolume { .. } => world.disk = Disk::Complete,
+                _ => {}
+            }
+            after.push(world.clone());
+        }
+        after
+    }
+
+    fn check(&mut self, step: &Step) {
+        let (may_write, rebuild) = (self.scheduled_pod().is_some(), &self.operations.rebuild);
+        let is_safe = match step {
+            Step::CreateVolume => {
+                self.seen.brokers[0].pod.is_none()
+                    && self.seen.stateful_set.is_none()
+                    && !rebuild.backup_running
+            }
+            Step::ReleaseVolume { .. } => self.disk == Disk::Written,
+            Step::DeleteVolume { .. } => self.seen.claims().all(is_placeholder),
+            Step::RecordRebuild(Stage::Lost { .. }) => self.deleted && !may_write,
+            Step::RecordRebuild(Stage::Rebuilding { since, .. }) => {
+                !may_write
+                    && (rebuild.requested
+                        || (rebuild.mode != Some(Mode::OnRequest) && *since + DELAY <= now()))
+            }
+            // These stages allow pruning again.
+            Step::RecordRebuild(_) => self.disk == Disk::Complete,
+            _ => !(may_write && step.stops(0)),
+        };
+        assert!(is_safe && !self.seen.paused, "{step:?} in {self:#?}");
+    }
+
+    fn after(&self, events: &[Event]) -> Vec<Self> {
+        let apply = |event: &Event| {
+            let mut world = self.clone();
+            event(&mut world).map(|()| world)
+        };
+        events.iter().filter_map(apply).collect()
+    }
+
+    /// Whether nothing is left to do, or a broker still runs on a claim that can be rescued.
+    fn is_settled(&self) -> bool {
+        for recorded in [Phase::Provisioning, Phase::Ready, Phase::Degraded] {
+            let seen = Observation {
+                recorded: Some(recorded),
+                ..self.seen.clone()
+            };
+            assert_eq!(
+                decide_next(&seen, &self.operations, now()).illegal_transition,
+                None,
+                "{self:#?}"
+            );
+        }
+        match decide_next(&self.seen, &self.operations, now()).reason {
+            Reason::VolumeClaimDeleted => self.clone().scheduled_pod().is_some(),
+            reason => reason == Reason::AsWanted,
+        }
+    }
+}
+
+#[test]
+fn no_broker_starts_on_an_incomplete_volume_and_every_loss_ends_ready() {
+    for mode in [Mode::Automatic(DELAY), Mode::OnRequest] {
+        let (mut worlds, mut numbers) = (vec![World::new(mode).observed()], HashMap::new());
+        let (mut settled, mut edges) = (Vec::new(), Vec::new());
+        while let Some(mut world) = worlds.get(settled.len()).cloned() {
+            assert!(
+                world.scheduled_pod().is_none() || world.disk == Disk::Complete,
+                "{world:#?}"
+            );
+            let progress = [world.reconcile(), world.after(&PROGRESS)].concat();
+            for (is_progress, successors) in [(true, progress), (false, world.after(&FAULTS))] {
+                for next in successors.into_iter().map(World::observed) {
+                    let number = *numbers.entry(format!("{next:?}")).or_insert_with(|| {
+                        worlds.push(next);
+                        worlds.len() - 1
+                    });
+                    edges.extend(is_progress.then_some((settled.len(), number)));
+                }
+            }
+            settled.push(world.is_settled());
+        }
+        while let Some(stuck) = settled.iter().position(|settled| !settled) {
+            let before = settled.clone();
+            for (from, to) in edges.iter().rev() {
+                settled[*from] |= settled[*to];
+            }
+            assert!(settled != before, "a dead end: {:#?}", worlds[stuck]);
+        }
+        assert!(worlds.iter().any(|world| world.disk == Disk::Written));
+        println!("rebuild, {mode:?}: states visited: {}", worlds.len());
+    }
+}

@@ -85,6 +85,12 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
     let tls = read(args.tls_ca)?
         .map(|ca| broker::Tls::from_pem(&ca, identity, args.tls_server_name.as_deref()))
         .transpose()?;
+    if let Some(topic) = args.topic.clone().filter(|_| args.read) {
+        for (offset, value) in broker::first_records(args.broker, tls, topic).await? {
+            println!("offset {offset}: {:?}", String::from_utf8_lossy(&value));
+        }
+        return Ok(());
+    }
     let offset = broker::exchange_with_tls(args.broker, tls, args.topic.zip(args.text)).await?;
     println!("a record was written and read back at offset {offset}");
     Ok(())

@@ -237,6 +237,10 @@ tests:
     input_series:
       - series: 'rivven_consumer_lag_records{namespace="a",name="x",group="billing"}'
         values: 10000+0x150
+      - series: 'rivven_consumer_lag_records{namespace="a",name="y",group="billing"}'
+        values: 1000000+0x150
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="y",type="RecordsLost",status="True",reason="RecordsLost"}'
+        values: 1+0x150
     alert_rule_test:
       - alertname: RivvenHighLag
         eval_time: 2h
@@ -263,6 +267,10 @@ tests:
     input_series:
       - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="a",name="x",phase="Ready"}'
         values: 1+0x150
+      - series: 'rivven_operator_object_phase{kind="RivvenCluster",namespace="a",name="y",phase="Pending"}'
+        values: 1+0x150
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="y",type="Ready",status="False",reason="Stopped"}'
+        values: 1+0x150
     alert_rule_test:
       - alertname: RivvenNotReady
         eval_time: 2h
@@ -286,6 +294,10 @@ tests:
     interval: 1m
     input_series:
       - series: 'rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="x",phase="Ready"}'
+        values: 1+0x150
+      - series: 'rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="y",phase="Pending"}'
+        values: 1+0x150
+      - series: 'rivven_operator_condition{kind="RivvenTopic",namespace="a",name="y",type="Ready",status="False",reason="ClusterStopped"}'
         values: 1+0x150
     alert_rule_test:
       - alertname: RivvenTopicsNotReady
@@ -312,6 +324,8 @@ tests:
     interval: 1m
     input_series:
       - series: 'rivven_operator_condition{kind="RivvenBackup",namespace="a",name="x",type="Ready",status="False",reason="BackupRunning"}'
+        values: 1+0x150
+      - series: 'rivven_operator_condition{kind="RivvenBackup",namespace="a",name="y",type="Ready",status="False",reason="ClusterStopped"}'
         values: 1+0x150
     alert_rule_test:
       - alertname: RivvenBackupFailed
@@ -365,6 +379,56 @@ tests:
         values: 1+0x150
     alert_rule_test:
       - alertname: RivvenBackupGaps
+        eval_time: 2h
+  - name: RivvenBackupBehind fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_backup_behind_seconds{namespace="a",name="x"}'
+        values: 121+0x150
+    alert_rule_test:
+      - alertname: RivvenBackupBehind
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Continuous backup a/x is more than two minutes behind'
+              description: 'A lost disk would lose all records since. Its status says why.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+  - name: RivvenBackupBehind is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_backup_behind_seconds{namespace="a",name="x"}'
+        values: 5+0x150
+    alert_rule_test:
+      - alertname: RivvenBackupBehind
+        eval_time: 2h
+  - name: RivvenRecordsLost fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RecordsLost",status="True",reason="RecordsLost"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenRecordsLost
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The volume of cluster a/x was rebuilt from its backup'
+              description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+  - name: RivvenRecordsLost is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenRecordsLost
         eval_time: 2h
   - name: RivvenSpecRefused fires
     interval: 1m
@@ -725,6 +789,8 @@ tests:
       - series: 'rivven_backup_bytes{namespace="a",name="a"}'
         values: 1+0x150
       - series: 'rivven_backup_gaps{namespace="a",name="a"}'
+        values: 1+0x150
+      - series: 'rivven_backup_behind_seconds{namespace="a",name="a"}'
         values: 1+0x150
       - series: 'rivven_info{namespace="a",name="a",pod="a",version="a"}'
         values: 1+0x150

@@ -20,6 +20,13 @@ spec:
   config:
     # Space is freed by whole segments.
     logSegmentBytes: 268435456
+  tls:
+    enabled: true
+    # A cert-manager Issuer of this namespace. Certificates are renewed without a restart.
+    issuerRef:
+      name: rivven-ca
+    # Clients must present a certificate of the CA in this Secret.
+    clientCaSecretName: rivven-ca
   resources:
     requests:
       cpu: "1"

@@ -48,7 +48,10 @@ pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error>
         }
     };
     if cluster["metadata"]["annotations"][REBUILD] == request {
-        say("This rebuild was already requested.")?;
+        say(&format!(
+            "This rebuild was already requested. To repeat a failed one, delete the Job {}.",
+            rivven_operator::names::restore(name)
+        ))?;
     } else {
         let until = args.until.as_deref().unwrap_or("the newest saved record");
         say(&format!(

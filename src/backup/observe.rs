@@ -107,8 +107,7 @@ pub(crate) async fn observe_backup(
                 &spec.scheduling,
             ),
         },
-        // The records of a broker that refuses writes can still be saved, and a rebuild needs the
-        // follower to stop.
+        // The records of a broker that refuses writes can still be saved.
         cluster: canary::resolve_cluster_despite(
             &observer.caches,
             namespace,
@@ -117,8 +116,6 @@ pub(crate) async fn observe_backup(
                 Reason::RecordsGone,
                 Reason::MembershipLost,
                 Reason::WritesRefused,
-                Reason::VolumeLost,
-                Reason::Rebuilding,
             ],
         ),
         prerequisites: archive_prerequisites(&observer.reader, namespace, &spec.destination)

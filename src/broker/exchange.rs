@@ -30,32 +30,11 @@ pub async fn exchange(
 
 /// Like [`exchange`], over TLS if it is configured.
 pub async fn exchange_with_tls(
-    (host, port): (String, u16),
+    broker: (String, u16),
     tls: Option<Tls>,
     given: Option<(String, String)>,
 ) -> Result<u64, Error> {
-    let address = BrokerAddress {
-        namespace: String::new(),
-        pod: String::new(),
-        host,
-        client_port: port,
-        api_port: 0,
-        tls,
-        logins: Vec::new(),
-    };
-    // A Service gets its endpoint a moment after the cluster is Ready.
-    let open = || {
-        limited(Session::open(
-            &Access::Direct,
-            &address,
-            "",
-            Budget::default().of(""),
-        ))
-    };
-    let session = open
-        .retry(ConstantBuilder::new().with_max_times(10))
-        .when(|error| matches!(error, Error::Unreachable(_)))
-        .await?;
+    let session = connect(broker, tls).await?;
     let broker = &session.connection;
     if let Some((topic, text)) = given {
         // Check first, because publishing would auto-create a mistyped topic.
@@ -87,6 +66,54 @@ pub async fn exchange_with_tls(
     }))
     .await;
     exchanged.and_then(|offset| deleted.map(|_| offset))
+}
+
+/// Returns the offsets and values of the first 100 records in a topic's first partition.
+pub async fn first_records(
+    broker: (String, u16),
+    tls: Option<Tls>,
+    topic: String,
+) -> Result<Vec<(u64, Vec<u8>)>, Error> {
+    let session = connect(broker, tls).await?;
+    let read = Wire::Consume {
+        topic,
+        partition: 0,
+        offset: 0,
+        max_messages: 100,
+        isolation_level: None,
+        max_wait_ms: None,
+    };
+    match limited(session.connection.exchange(read)).await? {
+        Response::Messages { messages } => Ok(messages
+            .into_iter()
+            .map(|record| (record.offset, record.value.into()))
+            .collect()),
+        other => Err(unexpected("consume", &other)),
+    }
+}
+
+async fn connect((host, port): (String, u16), tls: Option<Tls>) -> Result<Session, Error> {
+    let address = BrokerAddress {
+        namespace: String::new(),
+        pod: String::new(),
+        host,
+        client_port: port,
+        api_port: 0,
+        tls,
+        logins: Vec::new(),
+    };
+    // A Service gets its endpoint a moment after the cluster is Ready.
+    let open = || {
+        limited(Session::open(
+            &Access::Direct,
+            &address,
+            "",
+            Budget::default().of(""),
+        ))
+    };
+    open.retry(ConstantBuilder::new().with_max_times(10))
+        .when(|error| matches!(error, Error::Unreachable(_)))
+        .await
 }
 
 async fn write_and_read(broker: &Connection, topic: &str, value: Bytes) -> Result<u64, Error> {

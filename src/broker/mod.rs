@@ -63,7 +63,7 @@ pub(crate) use canary::CanaryTopic;
 pub use capabilities::{as_reported, capabilities, capabilities_of};
 pub use descriptions::TopicState;
 pub use error::Error;
-pub use exchange::{exchange, exchange_with_tls};
+pub use exchange::{exchange, exchange_with_tls, first_records};
 pub use health::Inquiry;
 pub use listing::Listing;
 pub use login::Login;

@@ -58,11 +58,14 @@ pub struct ExchangeArgs {
     pub broker: (String, u16),
     /// Write to a topic that exists, and leave the record there. Without it a topic is made for the
     /// record, and deleted.
-    #[arg(long, requires = "text")]
+    #[arg(long, requires = "action")]
     pub topic: Option<String>,
     /// What the record says.
-    #[arg(long, requires = "topic")]
+    #[arg(long, requires = "topic", group = "action")]
     pub text: Option<String>,
+    /// Print the first 100 records of the topic's first partition, and write none.
+    #[arg(long, requires = "topic", group = "action")]
+    pub read: bool,
     /// Use TLS, and trust the CAs in this PEM file.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,

@@ -65,8 +65,9 @@ impl Run<'_> {
             pod["volumes"] = json!([{ "name": "archives", "persistentVolumeClaim": volume }]);
         }
         if let Some(name) = &self.archive.secret_name {
-            // For what is needed as a file: a private CA, or Google's key.
-            let secret = json!({ "secretName": name, "defaultMode": 0o440 });
+            // For what is needed as a file: a private CA, or Google's key. It is optional so that a
+            // missing Secret is reported through `envFrom`, in the pod's status.
+            let secret = json!({ "secretName": name, "defaultMode": 0o440, "optional": true });
             mount(
                 &mut pod,
                 SECRET_DIR,

@@ -14,7 +14,8 @@ sql() { "$programs/psql" -Xqt -v ON_ERROR_STOP=1 -h "$POSTGRES" -U postgres -c "
 case $1 in
 s3)
   mkdir -p "$STATE/minio/drive/data-lake"
-  listens 9000 || start minio env -i HOME="$STATE/minio" MINIO_ROOT_USER=lake-user MINIO_ROOT_PASSWORD=lake-secret MINIO_BROWSER=off \
+  # Only the first of several callers creates the folder, and starts it.
+  ! mkdir "$STATE/minio/started" 2>/dev/null || start minio env -i HOME="$STATE/minio" MINIO_ROOT_USER=lake-user MINIO_ROOT_PASSWORD=lake-secret MINIO_BROWSER=off \
     MINIO_UPDATE=off MINIO_CALLHOME_ENABLE=off MINIO_CI_CD=on "$BIN/minio" server --quiet --address "$NODE_IP:9000" "$STATE/minio/drive"
   await MinIO listens 9000
   python 'import boto3; boto3.resource("s3").Bucket("data-lake").wait_until_exists()'

@@ -17,3 +17,12 @@ metadata:
 provisioner: rivven.io/local
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
+---
+# The class that Rivven's examples name.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: fast-ssd
+provisioner: rivven.io/local
+reclaimPolicy: Delete
+volumeBindingMode: WaitForFirstConsumer

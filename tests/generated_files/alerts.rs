@@ -157,7 +157,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
             Alert {
                 name: "RivvenHighLag",
                 severity: "warning",
-                expr: "max by (namespace, name, group) (rivven_consumer_lag_records) > 10000",
+                expr: r#"max by (namespace, name, group) (rivven_consumer_lag_records) > 10000 unless on (namespace, name) rivven_operator_condition{type="RecordsLost"}"#,
                 wait: "5m",
                 summary: "Consumer group {{ $labels.group }} of cluster {{ $labels.namespace }}/{{ $labels.name }} is more than 10000 records behind",
                 description: "See whether its consumers run. If they do, add some, up to one for each partition.",
@@ -167,12 +167,14 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
                 silent: &[
                     r#"rivven_consumer_lag_records{namespace="a",name="x",group="billing"} 10000"#,
+                    r#"rivven_consumer_lag_records{namespace="a",name="y",group="billing"} 1000000"#,
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="y",type="RecordsLost",status="True",reason="RecordsLost"} 1"#,
                 ],
             },
             Alert {
                 name: "RivvenNotReady",
                 severity: "warning",
-                expr: r#"max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}) == 1"#,
+                expr: r#"max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) == 1"#,
                 wait: "15m",
                 summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not Ready",
                 description: "Its status says why. Look up the reason.",
@@ -182,12 +184,14 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
                 silent: &[
                     r#"rivven_operator_object_phase{kind="RivvenConnect",namespace="a",name="x",phase="Ready"} 1"#,
+                    r#"rivven_operator_object_phase{kind="RivvenCluster",namespace="a",name="y",phase="Pending"} 1"#,
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="y",type="Ready",status="False",reason="Stopped"} 1"#,
                 ],
             },
             Alert {
                 name: "RivvenTopicsNotReady",
                 severity: "warning",
-                expr: r#"count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}) > 0"#,
+                expr: r#"count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) > 0"#,
                 wait: "15m",
                 summary: "Topics in namespace {{ $labels.namespace }} are not Ready",
                 description: "Their status says why. Look up the reason.",
@@ -197,12 +201,14 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
                 silent: &[
                     r#"rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="x",phase="Ready"} 1"#,
+                    r#"rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="y",phase="Pending"} 1"#,
+                    r#"rivven_operator_condition{kind="RivvenTopic",namespace="a",name="y",type="Ready",status="False",reason="ClusterStopped"} 1"#,
                 ],
             },
             Alert {
                 name: "RivvenBackupFailed",
                 severity: "warning",
-                expr: r#"max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1"#,
+                expr: r#"max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1"#,
                 wait: "15m",
                 summary: "Backup {{ $labels.namespace }}/{{ $labels.name }} fails or cannot be made: {{ $labels.reason }}",
                 description: "The newest records are not saved. Its status says why.",
@@ -212,6 +218,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
                 silent: &[
                     r#"rivven_operator_condition{kind="RivvenBackup",namespace="a",name="x",type="Ready",status="False",reason="BackupRunning"} 1"#,
+                    r#"rivven_operator_condition{kind="RivvenBackup",namespace="a",name="y",type="Ready",status="False",reason="ClusterStopped"} 1"#,
                 ],
             },
             Alert {
@@ -242,6 +249,32 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
                 silent: &[
                     r#"rivven_operator_condition{kind="RivvenBackup",namespace="a",name="x",type="Ready",status="False",reason="BackupFailed"} 1"#,
+                ],
+            },
+            Alert {
+                name: "RivvenBackupBehind",
+                severity: "warning",
+                expr: "max by (namespace, name) (rivven_backup_behind_seconds) > 120",
+                wait: "2m",
+                summary: "Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than two minutes behind",
+                description: "A lost disk would lose all records since. Its status says why.",
+                section: "a-backup-is-missing",
+                fires: &[r#"rivven_backup_behind_seconds{namespace="a",name="x"} 121"#],
+                silent: &[r#"rivven_backup_behind_seconds{namespace="a",name="x"} 5"#],
+            },
+            Alert {
+                name: "RivvenRecordsLost",
+                severity: "warning",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) == 1"#,
+                wait: "0m",
+                summary: "The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup",
+                description: "The condition RecordsLost names what may be missing. No record expires until you acknowledge it.",
+                section: "records-are-gone",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RecordsLost",status="True",reason="RecordsLost"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"} 1"#,
                 ],
             },
             Alert {

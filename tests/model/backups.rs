@@ -124,7 +124,7 @@ async fn one_time_backup_never_runs_again() {
     is(&world, "Ready", "AsWanted");
     assert_eq!(status(&world)["records"], 12);
 
-    // Nor where it is restored: with its annotations, without its status, as another object.
+    // A copy of its manifest is another object, and makes a backup of its own.
     let kept = world.sim.get(BACKUPS, "default", "b").unwrap();
     let mut restored = backup(&json!({}));
     restored["metadata"]["annotations"] =
@@ -138,7 +138,16 @@ async fn one_time_backup_never_runs_again() {
     world.sim.apply(restored);
     world.settle().await.unwrap();
     is(&world, "Ready", "AsWanted");
-    assert_eq!(made(&world), 1);
+    assert_eq!(made(&world), 2);
+
+    // So does another archive.
+    change(
+        &world,
+        &json!({ "destination": { "url": "s3://archive/y" } }),
+    );
+    world.settle().await.unwrap();
+    is(&world, "Ready", "AsWanted");
+    assert_eq!(made(&world), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,7 +268,7 @@ async fn invalid_spec_or_missing_secret_is_reported_and_creates_no_job() {
 async fn clusters_that_ask_for_more_than_a_backup_has_are_refused() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
-    let secured = json!({ "replicas": 1, "tls": { "enabled": true, "certSecretName": "certs" } });
+    let secured = json!({ "replicas": 1, "auth": { "enabled": true, "mechanism": "scram", "scramSecretName": "users" } });
     world.sim.apply(cluster(&secured));
     world.sim.apply(backup(&json!({})));
     world.settle().await.unwrap();
@@ -268,7 +277,7 @@ async fn clusters_that_ask_for_more_than_a_backup_has_are_refused() {
         status(&world)["message"]
             .as_str()
             .unwrap()
-            .contains("TLS or a login")
+            .contains("ask for a login")
     );
 }
 
@@ -405,5 +414,119 @@ async fn a_protected_restore_point_is_reported_until_its_loss_is_confirmed() {
     assert_eq!(
         variable,
         Some(&json!({ "name": "RIVVEN_BACKUP_CONFIRM_LOSS", "value": POINT }))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_that_an_earlier_release_recorded_counts_only_on_its_own_object() {
+    let world = begun(&json!({}), saved(12, 0)).await;
+    let at = "2020-01-01T02:00:00Z";
+    let earlier =
+        json!({ "until": at, "at": at, "records": 12, "bytes": 7, "gaps": 0 }).to_string();
+    world
+        .sim
+        .delete("jobs.batch", "default", NAME, &json!({}))
+        .unwrap();
+    world.settle().await.unwrap();
+    world.annotate(BACKUPS, "b", "rivven.io/last-backup", Some(&earlier));
+    let mut copy = backup(&json!({}));
+    copy["metadata"] =
+        json!({ "name": "copy", "annotations": { "rivven.io/last-backup": earlier } });
+    world.sim.apply(copy);
+    world.settle().await.unwrap();
+    assert_eq!(
+        (made(&world), &status(&world)["lastSuccess"]),
+        (1, &json!(at))
+    );
+    assert!(
+        world
+            .sim
+            .get("jobs.batch", "default", "rivven-backup-copy")
+            .is_some()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_archive_of_another_cluster_is_refused_until_it_is_handed_over() {
+    let error = format!("{} the way out", "a long cause ".repeat(25));
+    let world = begun(
+        &json!({ "schedule": "0 2 * * 7" }),
+        Behaviour::EndsWith(3, error),
+    )
+    .await;
+    is(&world, "Degraded", "ArchiveOwnedByAnotherCluster");
+    assert!(
+        status(&world)["message"]
+            .to_string()
+            .contains("the way out")
+    );
+    backups_end(&world, saved(1, 0));
+    world.annotate(BACKUPS, "b", "rivven.io/take-over-archive", Some("old-uid"));
+    world.settle().await.unwrap();
+    is(&world, "Ready", "AsWanted");
+    let cron_job = there(&world, "cronjobs.batch").unwrap();
+    assert!(
+        cron_job
+            .to_string()
+            .contains(r#"{"name":"RIVVEN_BACKUP_TAKE_OVER","value":"old-uid"}"#)
+    );
+    assert_eq!(cron_job["spec"]["schedule"], "0 2 * * 0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_successful_run_could_not_do_is_reported() {
+    for (field, phase, reason) in [
+        ("notPruned", "Ready", "PruningFailed"),
+        ("incomplete", "Degraded", "BackupIncomplete"),
+    ] {
+        let result = json!({ "point": "20200101T020000Z", "records": 1, "bytes": 7, "gaps": 0, field: "the cause" });
+        let status = status(&begun(&json!({}), Behaviour::EndsWith(0, result.to_string())).await);
+        assert!(
+            status["phase"] == phase && status["lastSuccess"].is_string(),
+            "{status:#}"
+        );
+        let mut conditions = status["conditions"].as_array().unwrap().iter();
+        assert!(
+            conditions.any(|it| it["reason"] == reason && it.to_string().contains("the cause"))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backups_and_restores_run_where_the_brokers_may_unless_their_own_fields_differ() {
+    let world = begun(
+        &json!({ "schedule": "0 3 * * *", "nodeSelector": {} }),
+        saved(1, 0),
+    )
+    .await;
+    let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "Exists" }] });
+    let brokers = json!({
+        "tolerations": [{ "key": "dedicated", "operator": "Exists" }],
+        "nodeSelector": { "disk": "fast" },
+        "priorityClassName": "high",
+        "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } } },
+    });
+    crate::support::change(&world, &brokers);
+    world.settle().await.unwrap();
+    world.sim.apply(crate::support::restore(
+        &json!({ "until": "2020-01-01T09:00:00Z" }),
+    ));
+    world.settle().await.unwrap();
+    let backup = there(&world, "cronjobs.batch").unwrap()["spec"]["jobTemplate"].take();
+    let restore = world
+        .sim
+        .get("jobs.batch", "default", "rivven-restore-r")
+        .unwrap();
+    for (field, value) in brokers.as_object().unwrap() {
+        assert_eq!(restore["spec"]["template"]["spec"][field], *value);
+        assert_eq!(
+            backup["spec"]["template"]["spec"][field] == *value,
+            field != "nodeSelector"
+        );
+    }
+    assert!(
+        restore
+            .to_string()
+            .contains(r#""--until","2020-01-01T09:00:00Z""#)
     );
 }

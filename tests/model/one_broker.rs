@@ -14,7 +14,7 @@ use crate::support::{
     restarted, restore, status, topic, until,
 };
 
-const CLUSTERS: &str = "rivvenclusters.rivven.io";
+pub const CLUSTERS: &str = "rivvenclusters.rivven.io";
 const FULL: &str = "WAL write failed: No space left on device (os error 28)";
 const TYPO: &str = "ghcr.io/hupe1980/rivven:0.0.23";
 
@@ -34,37 +34,37 @@ fn operator() -> World {
     world
 }
 
-async fn running() -> World {
+pub async fn running() -> World {
     let world = operator();
     world.sim.apply(manifest());
     ready(&world, 1).await.unwrap();
     world
 }
 
-async fn restart_operator(world: &mut World) {
+pub async fn restart_operator(world: &mut World) {
     world.stop();
     world.start(|_| {});
     world.settle().await.unwrap();
 }
 
-async fn reports<B: Served>(world: &World<B>, reason: &str) {
+pub async fn reports<B: Served>(world: &World<B>, reason: &str) {
     until(world, reason, |status| status["reason"] == reason).await;
     world.settle().await.unwrap();
     assert_eq!(status(world)["reason"], reason);
 }
 
-fn message<B: Served>(world: &World<B>) -> String {
+pub fn message<B: Served>(world: &World<B>) -> String {
     status(world)["message"].as_str().unwrap().to_owned()
 }
 
-fn delete<B: Served>(world: &World<B>, resource: &str, name: &str) {
+pub fn delete<B: Served>(world: &World<B>, resource: &str, name: &str) {
     world
         .sim
         .delete(resource, "default", name, &json!({}))
         .unwrap();
 }
 
-fn lose_volume<B: Served>(world: &World<B>, ordinal: u32) {
+pub fn lose_volume<B: Served>(world: &World<B>, ordinal: u32) {
     delete(
         world,
         "persistentvolumeclaims",
@@ -73,7 +73,7 @@ fn lose_volume<B: Served>(world: &World<B>, ordinal: u32) {
     delete(world, "pods", &format!("rivven-x-{ordinal}"));
 }
 
-fn uid(world: &World, resource: &str, name: &str) -> String {
+pub fn uid(world: &World, resource: &str, name: &str) -> String {
     world.sim.get(resource, "default", name).unwrap()["metadata"]["uid"]
         .as_str()
         .unwrap()
@@ -92,13 +92,13 @@ async fn back_up<B: Served>(world: &World<B>) {
     assert!(prunes(world));
 }
 
-fn prunes<B: Served>(world: &World<B>) -> bool {
+pub fn prunes<B: Served>(world: &World<B>) -> bool {
     json!(world.sim.list("cronjobs.batch"))
         .to_string()
         .contains("--keep-last")
 }
 
-async fn close_windows(world: &World) {
+pub async fn close_windows(world: &World) {
     let schedule = (world.sim.now() + chrono::Duration::days(3))
         .format("0 3 %-d * *")
         .to_string();

@@ -111,7 +111,14 @@ impl Cluster {
     /// What a cluster is made of, with the released broker and the operator.
     pub(crate) fn build() -> Result<PathBuf> {
         let tools = || both(tools::broker, tools::for_cluster);
-        let ((broker, ()), ()) = both(tools, || checkout::build(&["rivven-operator", "volumes"]))?;
+        let ((broker, ()), ()) = both(tools, || {
+            checkout::build(&[
+                "rivven-operator",
+                "rivven-backup",
+                "rivven-proxy",
+                "volumes",
+            ])
+        })?;
         Ok(broker)
     }
 
@@ -139,19 +146,17 @@ impl Cluster {
         )
     }
 
-    /// Loads the operator's image with this program. That of the tests also has `rivven-backup`, as the
-    /// released one; the first record of the demo does not wait until that is built.
+    /// Loads the operator's image with this program, and with the others that the released image has.
     pub(crate) fn load_operator(self, operator: &Path) -> Result<()> {
         let operator = (operator, "/rivven-operator");
-        if self == Self::Demo {
-            return self.load(&images::operator(), &[operator]);
-        }
+
         let backup = checkout::built("rivven-backup")?;
         self.load(
             &images::operator(),
             &[
                 operator,
                 (&backup, "/rivven-backup"),
+                (&checkout::built("rivven-proxy")?, "/rivven-proxy"),
                 (&self.ca_bundle()?, certificates::FILE),
             ],
         )

@@ -1,5 +1,6 @@
 //! The main job, on a bare machine: a Kubernetes, the operator from its chart, a cluster with a
-//! topic, a record written and read back; then three brokers that are one cluster, and a producer
+//! topic, a record written and read back, and its volume lost and rebuilt; then
+//! three brokers that are one cluster, and a producer
 //! that goes on while one is killed. All stays up.
 
 use std::io::{BufRead, BufReader};
@@ -8,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::shell::{in_the_background, program, step};
@@ -19,6 +20,7 @@ const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 /// Three brokers, which no release can be: these are the test broker.
 const CLUSTERED: &str = "tests/cluster/clustered.yaml";
 const PIPELINE: &str = "deploy/samples/pipeline.yaml";
+const BACKUP: &str = "deploy/samples/backup.yaml";
 const PRODUCER: &str = "tests/cluster/producer.yaml";
 const KILLED: &str = "rivven-clustered-1";
 
@@ -36,6 +38,7 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     install().inspect_err(|_| diagnose())?;
     let watches = [watch("rivvenclusters")?, watch("rivventopics")?];
     let done = one_broker(began)
+        .and_then(|()| if with_pipeline { Ok(()) } else { lost_volume() })
         .and_then(|()| {
             built
                 .join()
@@ -94,13 +97,77 @@ fn install() -> Result<()> {
 fn one_broker(began: Instant) -> Result<()> {
     println!("==> applying {SAMPLE}; this is what kubectl get -w shows:");
     apply(SAMPLE, ["rivvencluster/quickstart", "rivventopic/orders"])?;
-    exchange()?;
+    exchange(&["--text", "hello"])?;
     let passed = began.elapsed().as_secs();
     println!(
         "    {} min {} s after the start of the demo",
         passed / 60,
         passed % 60
     );
+    Ok(())
+}
+
+/// The broker's pod, claim and volume are deleted, and its records come back from the backup.
+fn lost_volume() -> Result<()> {
+    const NAME: &str = "rivvencluster/quickstart";
+    let kubectl = |args: &[&str]| CLUSTER.kubectl().args(args);
+    let patch = |object, spec: Value| {
+        kubectl(&[
+            "patch",
+            object,
+            "--type=merge",
+            "-p",
+            &json!({ "spec": spec }).to_string(),
+        ])
+        .quiet()
+    };
+    println!("==> applying {BACKUP}, with continuous and storage.rebuild");
+    apply(BACKUP, ["rivvenbackup/quickstart"])?;
+    patch(
+        "rivvenbackup/quickstart",
+        json!({ "continuous": { "intervalSeconds": 1 } }),
+    )?;
+    let rebuild =
+        json!({ "backupRef": { "name": "quickstart" }, "mode": "Automatic", "delaySeconds": 5 });
+    patch(NAME, json!({ "storage": { "rebuild": rebuild } }))?;
+    let template = [
+        "get",
+        "statefulset/rivven-quickstart",
+        "-o=jsonpath={..volumeName}",
+    ];
+    until("storage.rebuild in force", || {
+        kubectl(&template).read().is_ok_and(|name| !name.is_empty())
+    })?;
+    wait(NAME, "{.status.reason}=AsWanted")?;
+    kubectl(&[
+        "rollout",
+        "status",
+        "deployment/rivven-backup-quickstart",
+        "--timeout=180s",
+    ])
+    .quiet()?;
+    exchange(&["--text", "written after the first backup"])?;
+
+    println!("==> deleting the broker's pod, claim and volume");
+    let claim = "pvc/data-rivven-quickstart-0";
+    let volume = kubectl(&["get", claim, "-o=jsonpath=pv/{.spec.volumeName}"]).read()?;
+    // Two intervals of the backup. A record of the last interval would be lost.
+    std::thread::sleep(Duration::from_secs(2));
+    kubectl(&["delete", claim, &volume, "pod/rivven-quickstart-0"]).quiet()?;
+    wait(NAME, "{.status.reason}=AsWanted")?;
+    let lost = r#"-o=jsonpath={.status.conditions[?(@.type=="RecordsLost")].message}"#;
+    println!("==> RecordsLost: {}", kubectl(&["get", NAME, lost]).read()?);
+    exchange(&["--read"])
+}
+
+fn until(what: &str, holds: impl Fn() -> bool) -> Result<()> {
+    let began = Instant::now();
+    while !holds() {
+        if began.elapsed() > Duration::from_mins(3) {
+            bail!("timed out waiting for {what}");
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
     Ok(())
 }
 
@@ -256,8 +323,8 @@ fn watch(kind: &str) -> Result<Child> {
     Ok(child)
 }
 
-/// Writes a record and reads it back: the operator's program is a client too.
-fn exchange() -> Result<()> {
+/// Writes or reads records of the topic `orders`: the operator's program is a client too.
+fn exchange(args: &[&str]) -> Result<()> {
     let exchange = CLUSTER.kubectl().args([
         "--namespace",
         "rivven-system",
@@ -274,7 +341,8 @@ fn exchange() -> Result<()> {
     println!(
         "==> {}",
         exchange
-            .args(["--topic", "orders", "--text", "hello"])
+            .args(["--topic", "orders"])
+            .args(args)
             .read()?
             .trim()
     );

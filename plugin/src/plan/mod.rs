@@ -1,7 +1,6 @@
 //! `kubectl rivven plan`: what the operator would do with a change, by its own observer and its own
 //! `decide`.
 
-mod ahead;
 mod apply;
 mod clients;
 mod file;
@@ -17,6 +16,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use clap::Args;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
+use rivven_fsm::cluster::forecast::{self, Event, Outcome};
 use rivven_fsm::cluster::{Admission, Object, Step};
 use rivven_fsm::{Phase, Reason};
 use rivven_operator::api::{BlockedBy, RivvenCluster};
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use crate::server::{Error, Server, Target, typed};
 use crate::status::severity::STOPPED;
 use crate::text::{plain, print, width, without_links, wrapped};
-use ahead::{Event, Outcome};
+
 use told::{Place, Told};
 
 const STRONG: Style = Style::new().bold();
@@ -167,8 +167,9 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         sight.observation.capabilities.clustering,
         sight.observation.replicas,
     );
-    let restarts = template_before.is_some_and(|before| before != sight.template);
-    let outcome = ahead::play(sight.observation, restarts, now);
+    let mut operations = sight.operations;
+    operations.same_template = template_before.is_none_or(|before| before == sight.template);
+    let outcome = forecast::run(sight.observation, operations, now);
     text.push_str(&narrated(&outcome, before.is_none()));
     // Of three brokers and more it depends on where replicas are, which was made up.
     for why in outcome
@@ -370,6 +371,9 @@ fn in_words(step: &Step) -> Option<String> {
         Step::TransferController { to } => format!("hand the controller over to broker {to}"),
         Step::Reassign { .. } => "move replicas between brokers".to_owned(),
         Step::RestartPod { ordinal, .. } => format!("restart broker {ordinal}"),
+        Step::ResizePod { ordinal, .. } => format!(
+            "resize broker {ordinal} in place; it restarts only if Kubernetes cannot do that"
+        ),
         Step::DeletePod { ordinal, .. } => format!("stop broker {ordinal}"),
         Step::DeleteStatefulSet { .. } => "delete the StatefulSet and stop its brokers".to_owned(),
         Step::DeleteVolume { claim, .. } => format!("delete volume claim {}", plain(claim)),
@@ -379,6 +383,7 @@ fn in_words(step: &Step) -> Option<String> {
         | Step::MarkFormed
         | Step::CreateCanary { .. }
         | Step::RecordCanary(_)
+        | Step::RecordRebuild(_)
         | Step::ReleaseVolume { .. }
         | Step::RecordMoves { .. }
         | Step::RecordEmpty { .. }

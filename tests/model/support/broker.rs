@@ -104,7 +104,7 @@ struct Inner {
     slow: Mutex<BTreeMap<String, Duration>>,
     /// Connectors that fail, as `source/name`, and what their worker says of it.
     failing: Mutex<BTreeMap<String, String>>,
-    /// The reports of connectors on `rivven-worker`, by `source/name`.
+    /// The reports of connectors on `rivven-worker`, by `source/name`; also `follower` and `connections`.
     reports: Mutex<BTreeMap<String, Value>>,
 }
 
@@ -352,8 +352,9 @@ impl Inner {
             })
         };
         let now = self.sim.now().timestamp_millis();
+        let connections = self.reports.lock().unwrap().get("connections").cloned();
         let group = json!({ "group_id": "billing", "state": "Empty", "member_count": 0, "topics": [], "total_lag": 12 });
-        json!({ "topics": topics.map(topic).collect::<Vec<_>>(), "consumer_groups": [group], "timestamp": now })
+        json!({ "topics": topics.map(topic).collect::<Vec<_>>(), "consumer_groups": [group], "active_connections": connections, "timestamp": now })
     }
 
     fn answer(
@@ -716,6 +717,8 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         let version = image.rsplit(':').next().unwrap_or_default();
         if let Some(connectors) = pod["metadata"]["annotations"]["rivven.io/connectors"].as_str() {
             worker(connectors, &fleet)
+        } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
+            json!(fleet.reports.lock().unwrap().get("follower")).to_string()
         } else if head.starts_with(b"GET /health ") {
             json!({
                 "status": "healthy", "node_id": 1, "node_id_str": address.pod, "is_leader": true, "leader_id": 1,

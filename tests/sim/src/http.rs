@@ -255,6 +255,7 @@ fn understand(store: &Store, parts: &http::request::Parts) -> Result<Result<Call
         "" => name.is_empty() || verb != Verb::Create,
         "status" => kind.status && matches!(verb, Verb::Get | Verb::Update | Verb::Patch),
         "eviction" => kind.plural == "pods" && verb == Verb::Create,
+        "resize" => kind.plural == "pods" && verb == Verb::Patch,
         "token" => kind.plural == "serviceaccounts" && verb == Verb::Create,
         _ => false,
     };
@@ -424,6 +425,17 @@ fn write(store: &mut Store, call: &Call, body: &[u8]) -> Result<(u16, Value), Re
                 201,
                 json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201 }),
             ))
+        }
+        // The kubelet is not modelled: a test writes the status of a resize that does not succeed at once.
+        (Verb::Patch, "resize") => {
+            let resources = parse()?["spec"]["containers"][0]["resources"].take();
+            store.edit(key, |pod| {
+                patch::merge(&mut pod["spec"]["containers"][0]["resources"], &resources);
+            });
+            let pod = store
+                .get(key)
+                .ok_or_else(|| Refusal::not_found(kind, &key.name))?;
+            Ok((200, call.present(pod)))
         }
         (Verb::Create, "token") => {
             store

@@ -27,6 +27,8 @@ use serde_json::json;
 
 const IMAGES: &str = "rivven-local";
 const FOLDERS: &str = "rivven-folder";
+/// The class that Rivven's examples name. Its volumes are folders.
+const OF_EXAMPLES: &str = "fast-ssd";
 const PROVISIONER: &str = "rivven.io/local";
 /// The smallest file system that XFS makes.
 const LEAST: u64 = 300 << 20;
@@ -134,7 +136,7 @@ async fn serve_claim(claim: &PersistentVolumeClaim, provisioner: &Provisioner) -
     let class = spec
         .storage_class_name
         .as_deref()
-        .filter(|class| [IMAGES, FOLDERS].contains(class));
+        .filter(|class| [IMAGES, FOLDERS, OF_EXAMPLES].contains(class));
     let Some(class) = class.filter(|_| claim.metadata.deletion_timestamp.is_none()) else {
         return Ok(Action::await_change());
     };

@@ -19,7 +19,9 @@ const ALONE: &str = "alone::";
 /// How many of the others run at a time. Most of their time they wait.
 const SIDE_BY_SIDE: usize = 8;
 /// The files whose tests take minutes begin first, or all would wait for them at the end.
-const LONG: [&str; 5] = [
+const LONG: [&str; 7] = [
+    "tls_proxy::",
+    "rebuild::",
     "pipeline::",
     "storage::",
     "one_broker::",
@@ -29,7 +31,7 @@ const LONG: [&str; 5] = [
 /// The file of clients that are not in the cluster's network.
 const FROM_OUTSIDE: &str = "external::";
 /// The files of those that need workers of connects, which take long to build.
-const WITH_WORKERS: [&str; 3] = ["connect::", "pipeline::", "postgres::"];
+const WITH_WORKERS: [&str; 4] = ["connect::", "tls_proxy::", "pipeline::", "postgres::"];
 /// The file that needs network policies to be enforced.
 const WITH_NETWORK_POLICIES: &str = "alone::network_policies::";
 

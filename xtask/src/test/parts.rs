@@ -15,7 +15,7 @@ use crate::{generate, paths, tools};
 /// What a broker must answer. These tests wait most of the time, so many run at a time.
 const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
-const WITH_BROKER: [&str; 2] = [CONFORMANCE, "backup"];
+const WITH_BROKER: [&str; 3] = [CONFORMANCE, "backup", "proxy"];
 
 const WORKER: &str = "worker";
 
@@ -59,6 +59,7 @@ pub(super) const PARTS: &[Part] = &[
     }),
     ("what a broker must answer", |show| {
         tools::packages()?;
+        tools::minio()?;
         let (broker, python) = (tools::broker()?, tools::python()?);
         let tests = tests()?
             .iter()

@@ -48,9 +48,7 @@ spec:
             description: A cluster of Rivven brokers.
             properties:
               affinity:
-                description: |-
-                  Where brokers run. Without `podAntiAffinity`: apart by host and by zone, where that is
-                  possible.
+                description: "Where brokers run. Without `podAntiAffinity`: apart by host and by zone, where that is possible."
                 nullable: true
                 properties:
                   nodeAffinity:
@@ -894,9 +892,9 @@ spec:
                     type: object
                 type: object
               allowedNamespaces:
-                description: |-
-                  Namespaces whose topics and connects may refer to this cluster, beside its own. `*` is every
-                  namespace.
+                description: >-
+                  Namespaces whose topics and connects may refer to this cluster, beside its own.
+                  `*` is every namespace.
                 items:
                   maxLength: 63
                   minLength: 1
@@ -915,10 +913,7 @@ spec:
                     description: Demand authentication.
                     type: boolean
                   mechanism:
-                    description: |-
-                      How clients prove who they are. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`,
-                      `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol has no request that
-                      carries one.
+                    description: "How clients prove who they are. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol has no request that carries one."
                     enum:
                     - mtls
                     - scram
@@ -930,9 +925,9 @@ spec:
                     description: Rules of who may do what.
                     properties:
                       configMapName:
-                        description: |-
-                          ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart in order when its
-                          content changes.
+                        description: >-
+                          ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart in
+                          order when its content changes.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -946,10 +941,10 @@ spec:
                     - message: auth.rbac needs configMapName
                       rule: "!has(self.enabled) || !self.enabled || has(self.configMapName)"
                   scramSecretName:
-                    description: |-
-                      Secret with the users, as the broker's documents have them, under the key `users.yaml`, and
-                      with the operator's own login, one of them, under `username` and `password`. Brokers restart
-                      in order when `users.yaml` changes.
+                    description: >-
+                      Secret with the users, as the broker's documents have them, under the key
+                      `users.yaml`, and with the operator's own login, one of them, under `username` and
+                      `password`. Brokers restart in order when `users.yaml` changes.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1013,27 +1008,21 @@ spec:
                     type: string
                   logRetentionBytes:
                     default: -1
-                    description: |-
-                      How many bytes of a partition are kept, where a topic does not say; -1 is no limit. The
-                      released broker (0.0.22) deletes none: see `storage.deleteExpired`.
+                    description: "How many bytes of a partition are kept, where a topic does not say; -1 is no limit. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
                     type: integer
                   logRetentionHours:
                     default: 168
-                    description: |-
-                      How long records are kept, in hours, where a topic does not say. The released broker
-                      (0.0.22) deletes none: see `storage.deleteExpired`.
+                    description: "How long records are kept, in hours, where a topic does not say. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: uint32
                     maximum: 876000.0
                     minimum: 1.0
                     type: integer
                   logSegmentBytes:
                     default: 1073741824
-                    description: |-
-                      Size of a segment file in bytes. Old records free space only when a whole segment is old: a
-                      small volume needs small ones, at most a sixteenth of it.
+                    description: "Size of a segment file in bytes. Old records free space only when a whole segment is old: a small volume needs small ones, at most a sixteenth of it."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1024.0
@@ -1066,9 +1055,9 @@ spec:
                 - message: "config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed"
                   rule: "!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor"
               env:
-                description: |-
-                  Environment variables beside the operator's own. A name that the operator sets itself is
-                  refused.
+                description: >-
+                  Environment variables beside the operator's own. A name that the operator sets
+                  itself is refused.
                 items:
                   description: EnvVar represents an environment variable present in a Container.
                   properties:
@@ -1153,10 +1142,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               externalAccess:
-                description: |-
-                  Clients from outside the Kubernetes cluster: a Service `rivven-{name}-{ordinal}-ext` for
-                  each broker, for the client port only. Clients must be given the addresses in
-                  `status.brokers[].external`.
+                description: "Clients from outside the Kubernetes cluster: a Service `rivven-{name}-{ordinal}-ext` for each broker, for the client port only. Clients must be given the addresses in `status.brokers[].external`."
                 nullable: true
                 properties:
                   annotations:
@@ -1166,9 +1152,7 @@ spec:
                     maxProperties: 32
                     type: object
                   loadBalancerSourceRanges:
-                    description: |-
-                      The only client addresses that the load balancers admit, as CIDR ranges such as
-                      `203.0.113.0/24`. Needs `type: LoadBalancer`. Default: all addresses.
+                    description: "The only client addresses that the load balancers admit, as CIDR ranges such as `203.0.113.0/24`. Needs `type: LoadBalancer`. Default: all addresses."
                     items:
                       maxLength: 49
                       minLength: 1
@@ -1176,17 +1160,16 @@ spec:
                     maxItems: 64
                     type: array
                   type:
-                    description: |-
-                      Kind of the Service of each broker. `NodePort`: the broker answers on a port of the node
-                      that it runs on, and moves with it.
+                    description: "Kind of the Service of each broker. `NodePort`: the broker answers on a port of the node that it runs on, and moves with it."
                     enum:
                     - LoadBalancer
                     - NodePort
                     type: string
                   withoutLogin:
-                    description: |-
-                      It is meant that whoever reaches the addresses can read and delete every record, as these
-                      brokers ask nobody to log in. Otherwise the condition `ClientsRestricted` tells of it.
+                    description: >-
+                      It is meant that whoever reaches the addresses can read and delete every
+                      record, as these brokers ask nobody to log in. Otherwise the condition
+                      `ClientsRestricted` tells of it.
                     type: boolean
                 required:
                 - type
@@ -1223,11 +1206,11 @@ spec:
                 maxItems: 16
                 type: array
               ingress:
-                description: |-
-                  Ingress for the HTTP API and the dashboard; its controller's namespace must be in
-                  `networkPolicy.ingressFrom`. What changes something asks for the token of Secret
-                  `rivven-{name}-auth`; health, metrics and the page of the dashboard are open to whoever
-                  reaches the host. Clients of the broker need `externalAccess`.
+                description: >-
+                  Ingress for the HTTP API and the dashboard; its controller's namespace must be
+                  in `networkPolicy.ingressFrom`. What changes something asks for the token of
+                  Secret `rivven-{name}-auth`; health, metrics and the page of the dashboard are open
+                  to whoever reaches the host. Clients of the broker need `externalAccess`.
                 nullable: true
                 properties:
                   annotations:
@@ -1237,9 +1220,7 @@ spec:
                     maxProperties: 32
                     type: object
                   className:
-                    description: |-
-                      Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is
-                      made.
+                    description: "Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is made."
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1265,10 +1246,10 @@ spec:
                 - message: ingress.host must be a name and not an address
                   rule: "!self.host.matches('^[0-9]+([.][0-9]+){3}$')"
               inheritedMetadata:
-                description: |-
-                  Labels and annotations of every object that the operator makes for the cluster, for policies
-                  that ask for them. Pods have them too, so a change restarts the brokers. Volume claims get
-                  them when they are made.
+                description: >-
+                  Labels and annotations of every object that the operator makes for the cluster,
+                  for policies that ask for them. Pods have them too, so a change restarts the
+                  brokers. Volume claims get them when they are made.
                 properties:
                   annotations:
                     additionalProperties:
@@ -1289,11 +1270,7 @@ spec:
                 - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               ipFamilyPolicy:
-                description: |-
-                  Which IP addresses the Services have. `PreferDualStack`: of both families, where Kubernetes
-                  has both, and brokers listen on IPv6 too. It is needed where pods have IPv6 addresses only,
-                  and needs IPv6 in the kernel of the nodes. Default: as `SingleStack`; but to go back to one
-                  family, set it.
+                description: "Which IP addresses the Services have. `PreferDualStack`: of both families, where Kubernetes has both, and brokers listen on IPv6 too. It is needed where pods have IPv6 addresses only, and needs IPv6 in the kernel of the nodes. Default: as `SingleStack`; but to go back to one family, set it."
                 enum:
                 - SingleStack
                 - PreferDualStack
@@ -1312,10 +1289,10 @@ spec:
                       minimum: 5.0
                       type: integer
                     freeDisk:
-                      description: |-
-                        Restart a broker that runs alone in this window, though nothing changed, if it has run for
-                        20 hours. The released broker (0.0.22) writes each record twice and frees the one copy only
-                        when it restarts.
+                      description: >-
+                        Restart a broker that runs alone in this window, though nothing changed, if it
+                        has run for 20 hours. The released broker (0.0.22) writes each record twice and
+                        frees the one copy only when it restarts.
                       type: boolean
                     schedule:
                       description: When it opens, as a cron expression of five fields.
@@ -1342,9 +1319,9 @@ spec:
                 properties:
                   enabled:
                     default: true
-                    description: |-
-                      Let Prometheus scrape the pods. Off removes the scraping, not the port, which also serves
-                      health and admin.
+                    description: >-
+                      Let Prometheus scrape the pods. Off removes the scraping, not the port, which
+                      also serves health and admin.
                     type: boolean
                   port:
                     default: 9090
@@ -1361,16 +1338,14 @@ spec:
                     pattern: ^[1-9][0-9]*(ms|s|m|h)$
                     type: string
                   serviceMonitor:
-                    description: |-
-                      Create a `ServiceMonitor`, if its CRD is installed. `networkPolicy.monitoringFrom` must name
-                      the namespace of Prometheus.
+                    description: >-
+                      Create a `ServiceMonitor`, if its CRD is installed.
+                      `networkPolicy.monitoringFrom` must name the namespace of Prometheus.
                     type: boolean
                   serviceMonitorLabels:
                     additionalProperties:
                       type: string
-                    description: |-
-                      Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack:
-                      `release` with the name of its Helm release.
+                    description: "Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack: `release` with the name of its Helm release."
                     maxProperties: 32
                     type: object
                 type: object
@@ -1388,11 +1363,12 @@ spec:
                 description: Who may reach the brokers.
                 properties:
                   clientsFrom:
-                    description: |-
-                      Namespaces, by name, from which clients reach the client port, beside the cluster's own and
-                      `allowedNamespaces`; `*` for every one. Where it is not set, clusters with `externalAccess`
-                      admit everybody, and so do older ones, which lack the annotation `rivven.io/clients`. Let
-                      clients from outside in by a policy of your own, they add up.
+                    description: >-
+                      Namespaces, by name, from which clients reach the client port, beside the
+                      cluster's own and `allowedNamespaces`; `*` for every one. Where it is not set,
+                      clusters with `externalAccess` admit everybody, and so do older ones, which lack the
+                      annotation `rivven.io/clients`. Let clients from outside in by a policy of your own,
+                      they add up.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1403,16 +1379,10 @@ spec:
                     type: array
                   enabled:
                     default: true
-                    description: |-
-                      Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the
-                      brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. Off:
-                      nobody is kept out, unless by a policy of yours.
+                    description: "Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. Off: nobody is kept out, unless by a policy of yours."
                     type: boolean
                   ingressFrom:
-                    description: |-
-                      Namespaces, by name, from which an Ingress controller reaches the HTTP API: `ingress` needs
-                      the controller's here. One that runs in the network of its node belongs to no namespace in
-                      the eyes of a policy; let its nodes in by a policy of your own, they add up.
+                    description: "Namespaces, by name, from which an Ingress controller reaches the HTTP API: `ingress` needs the controller's here. One that runs in the network of its node belongs to no namespace in the eyes of a policy; let its nodes in by a policy of your own, they add up."
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1421,9 +1391,7 @@ spec:
                     maxItems: 16
                     type: array
                   istioAmbient:
-                    description: |-
-                      The pods are in an Istio ambient mesh: let its tunnel in, on port 15008. What comes through
-                      it is Istio's to restrict, by an `AuthorizationPolicy`.
+                    description: "The pods are in an Istio ambient mesh: let its tunnel in, on port 15008. What comes through it is Istio's to restrict, by an `AuthorizationPolicy`."
                     type: boolean
                   monitoringFrom:
                     description: Namespaces, by name, from which Prometheus scrapes.
@@ -1464,15 +1432,13 @@ spec:
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
               rebalance:
-                description: |-
-                  Move replicas between brokers until no broker holds two more than another. Otherwise brokers
-                  that join hold only what is created later.
+                description: >-
+                  Move replicas between brokers until no broker holds two more than another.
+                  Otherwise brokers that join hold only what is created later.
                 type: boolean
               replicas:
                 default: 3
-                description: |-
-                  Number of brokers. No released broker can form a cluster so far (0.0.22): with one of those,
-                  1.
+                description: "Number of brokers. No released broker can form a cluster so far (0.0.22): with one of those, 1."
                 format: uint32
                 maximum: 99.0
                 minimum: 1.0
@@ -1594,23 +1560,43 @@ spec:
                     type: object
                 type: object
               restoreFrom:
-                description: |-
-                  A backup that the cluster begins with: its records are on the volume before the first broker
-                  starts. It counts while the cluster has neither brokers nor volumes, and never replaces records.
-                  Only for Rivven 0.0.22.
+                description: "A backup that the cluster begins with: its records are on the volume before the first broker starts. It counts while the cluster has neither brokers nor volumes, and never replaces records. Only for Rivven 0.0.22."
                 nullable: true
                 properties:
+                  inheritedMetadata:
+                    description: >-
+                      Labels and annotations of that Job and its pods, in addition to those of the
+                      cluster.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations, beside the operator's own.
+                        maxProperties: 32
+                        type: object
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels, beside the operator's own.
+                        maxProperties: 32
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                      rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
+                    - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                      rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
                   point:
-                    description: "The restore point, by its name or its time. Default: the newest."
+                    description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     pattern: ^[0-9][0-9A-Za-z:.+-]*$
                     type: string
                   serviceAccountName:
-                    description: |-
-                      Service account of the Job that writes the volume, for clouds that give access by it. Its token
-                      is not mounted; those of clouds are, where their webhooks do it.
+                    description: >-
+                      Service account of the Job that writes the volume, for clouds that give access
+                      by it. Its token is not mounted; those of clouds are, where their webhooks do it.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1631,12 +1617,13 @@ spec:
                         nullable: true
                         type: string
                       url:
-                        description: |-
-                          The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or
-                          `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own.
+                        description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own."
                         maxLength: 1024
                         minLength: 1
                         type: string
+                      useMetadataServer:
+                        description: Get credentials from the cloud's metadata server, as with GKE Workload Identity.
+                        type: boolean
                     required:
                     - url
                     type: object
@@ -1674,6 +1661,14 @@ spec:
                         maxItems: 100
                         type: array
                     type: object
+                  until:
+                    description: >-
+                      Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes
+                      `point`.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
                 required:
                 - source
                 type: object
@@ -1708,6 +1703,11 @@ spec:
                 nullable: true
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
+              stopped:
+                description: >-
+                  Stop all brokers now, and keep their volumes. Topics, connectors and backups
+                  wait until it is false again.
+                type: boolean
               storage:
                 default:
                   reclaimPolicy: Retain
@@ -1717,9 +1717,10 @@ spec:
                 description: Volumes of the brokers.
                 properties:
                   autoExpand:
-                    description: |-
-                      Let the volumes grow by themselves when one is nearly full. Needs `volumeFigures` of the
-                      operator's chart and a storage class that can expand. `size` stays as it is.
+                    description: >-
+                      Let the volumes grow by themselves when one is nearly full. Needs
+                      `volumeFigures` of the operator's chart and a storage class that can expand. `size` stays as
+                      it is.
                     nullable: true
                     properties:
                       atPercent:
@@ -1739,32 +1740,62 @@ spec:
                     - max
                     type: object
                   deleteExpired:
-                    description: |-
-                      Of which topics the operator deletes expired records, where the broker does not do it itself
-                      (0.0.22). Without it, nothing is deleted and the volume fills. `ManagedTopics`: of those that a
-                      RivvenTopic manages, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: of
-                      the others too, by `config.logRetentionHours` and `config.logRetentionBytes`; what a client set
-                      for them, such as `cleanup.policy: compact`, is forgotten when the broker restarts. Only whole
-                      segments free space: see `config.logSegmentBytes`.
+                    description: "Of which topics the operator deletes expired records, where the broker does not do it itself (0.0.22). Without it, nothing is deleted and the volume fills. `ManagedTopics`: of those that a RivvenTopic manages, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: of the others too, by `config.logRetentionHours` and `config.logRetentionBytes`; what a client set for them, such as `cleanup.policy: compact`, is forgotten when the broker restarts. Only whole segments free space: see `config.logSegmentBytes`."
                     enum:
                     - ManagedTopics
                     - AllTopics
                     nullable: true
                     type: string
+                  rebuild:
+                    description: >-
+                      Write a new volume from a backup when the claim is gone, instead of starting an
+                      empty broker. Only for Rivven 0.0.22.
+                    nullable: true
+                    properties:
+                      backupRef:
+                        description: The backup of this cluster that the new volume is written from.
+                        properties:
+                          name:
+                            description: Name of the RivvenBackup.
+                            maxLength: 63
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      delaySeconds:
+                        default: 60
+                        description: >-
+                          Seconds before an automatic rebuild starts, in which a person can pause the
+                          cluster.
+                        format: uint32
+                        maximum: 86400.0
+                        minimum: 5.0
+                        type: integer
+                      mode:
+                        default: OnRequest
+                        description: When the rebuild starts.
+                        enum:
+                        - OnRequest
+                        - Automatic
+                        type: string
+                    required:
+                    - backupRef
+                    type: object
                   reclaimPolicy:
                     default: Retain
-                    description: |-
-                      What becomes of the volumes when the cluster is deleted. Only volumes that are proven to be
-                      the cluster's are ever deleted.
+                    description: >-
+                      What becomes of the volumes when the cluster is deleted. Only volumes that are
+                      proven to be the cluster's are ever deleted.
                     enum:
                     - Retain
                     - Delete
                     type: string
                   scaleInPolicy:
                     default: Delete
-                    description: |-
-                      What becomes of the volume of a broker that is scaled in. By then nothing lives only there.
-                      A volume that was kept is not joined again unasked.
+                    description: >-
+                      What becomes of the volume of a broker that is scaled in. By then nothing lives
+                      only there. A volume that was kept is not joined again unasked.
                     enum:
                     - Retain
                     - Delete
@@ -1804,9 +1835,7 @@ spec:
                     nullable: true
                     type: string
                   clientCaSecretName:
-                    description: |-
-                      Secret with the `ca.crt` by which client certificates are verified. Set: clients must show
-                      one.
+                    description: "Secret with the `ca.crt` by which client certificates are verified. Set: clients must show one."
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1888,9 +1917,9 @@ spec:
                 maxItems: 32
                 type: array
               topologySpreadConstraints:
-                description: |-
-                  How brokers are spread over zones and hosts. Without `labelSelector`, the brokers of this
-                  cluster are counted.
+                description: >-
+                  How brokers are spread over zones and hosts. Without `labelSelector`, the
+                  brokers of this cluster are counted.
                 items:
                   description: >-
                     TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -1989,11 +2018,7 @@ spec:
                         "topology.kubernetes.io/zone", each zone is a domain of that topology. It's a required field.
                       type: string
                     whenUnsatisfiable:
-                      description: |-
-                        WhenUnsatisfiable indicates how to deal with a pod if it doesn't satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location,
-                          but giving higher precedence to topologies that would help reduce the
-                          skew.
-                        A constraint is considered "Unsatisfiable" for an incoming pod if and only if every possible node assignment for that pod would violate "MaxSkew" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won't make it *more* imbalanced. It's a required field.
+                      description: "WhenUnsatisfiable indicates how to deal with a pod if it doesn't satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location,   but giving higher precedence to topologies that would help reduce the   skew. A constraint is considered \"Unsatisfiable\" for an incoming pod if and only if every possible node assignment for that pod would violate \"MaxSkew\" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won't make it *more* imbalanced. It's a required field."
                       type: string
                   required:
                   - maxSkew
@@ -2004,9 +2029,7 @@ spec:
                 type: array
               version:
                 default: latest
-                description: |-
-                  Version of Rivven: the tag of the image. Name one: with `latest`, a restart may start
-                  another version.
+                description: "Version of Rivven: the tag of the image. Name one: with `latest`, a restart may start another version."
                 maxLength: 128
                 minLength: 1
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
@@ -2069,10 +2092,7 @@ spec:
                         type: object
                       type: array
                     external:
-                      description: |-
-                        Where clients from outside reach it, as `host:port`: what its load balancer or its node was
-                        given. The broker does not know these addresses, so clients must be told them: what it tells
-                        of the cluster are addresses inside.
+                      description: "Where clients from outside reach it, as `host:port`: what its load balancer or its node was given. The broker does not know these addresses, so clients must be told them: what it tells of the cluster are addresses inside."
                       items:
                         type: string
                       type: array
@@ -2134,9 +2154,9 @@ spec:
                           description: Name of the claim.
                           type: string
                         used:
-                          description: |-
-                            How full it is, as `85%`, in steps of 5. Only where the operator may ask the kubelets
-                            (`volumeFigures` of its chart).
+                          description: >-
+                            How full it is, as `85%`, in steps of 5. Only where the operator may ask the
+                            kubelets (`volumeFigures` of its chart).
                           nullable: true
                           type: string
                       required:

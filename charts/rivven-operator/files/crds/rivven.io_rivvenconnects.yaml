@@ -904,9 +904,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: |-
-                      Namespace of the RivvenCluster. Default: the namespace of this object. Another namespace
-                      must be allowed by the cluster (`spec.allowedNamespaces`).
+                    description: "Namespace of the RivvenCluster. Default: the namespace of this object. Another namespace must be allowed by the cluster (`spec.allowedNamespaces`)."
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -1001,9 +999,9 @@ spec:
                 x-kubernetes-list-type: map
               image:
                 default: ghcr.io/hupe1980/rivven-connect
-                description: |-
-                  Image. A tag or a digest in it wins over `version`. An image named `rivven-worker`, in any
-                  registry, is configured as the worker that comes with this operator.
+                description: >-
+                  Image. A tag or a digest in it wins over `version`. An image named
+                  `rivven-worker`, in any registry, is configured as the worker that comes with this operator.
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
@@ -1033,9 +1031,10 @@ spec:
                 maxItems: 16
                 type: array
               inheritedMetadata:
-                description: |-
-                  Labels and annotations of every object that the operator makes for the connect, for policies
-                  that ask for them. Pods have them too, so a change restarts the workers.
+                description: >-
+                  Labels and annotations of every object that the operator makes for the connect,
+                  for policies that ask for them. Pods have them too, so a change restarts the
+                  workers.
                 properties:
                   annotations:
                     additionalProperties:
@@ -1073,10 +1072,7 @@ spec:
               podLabels:
                 additionalProperties:
                   type: string
-                description: |-
-                  Labels of the workers' pods, beside the operator's own. The pod of a source that ends by
-                  itself never ends beside a sidecar: `sidecar.istio.io/inject: "false"` keeps that of Istio
-                  away.
+                description: "Labels of the workers' pods, beside the operator's own. The pod of a source that ends by itself never ends beside a sidecar: `sidecar.istio.io/inject: \"false\"` keeps that of Istio away."
                 maxProperties: 64
                 type: object
               priorityClassName:
@@ -1234,9 +1230,9 @@ spec:
                     type: integer
                 type: object
               serviceAccountName:
-                description: |-
-                  Service account of the workers. Its token is not mounted; those of clouds are, where their
-                  webhooks do it.
+                description: >-
+                  Service account of the workers. Its token is not mounted; those of clouds are,
+                  where their webhooks do it.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1308,9 +1304,7 @@ spec:
                       serviceMonitorLabels:
                         additionalProperties:
                           type: string
-                        description: |-
-                          Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack:
-                          `release` with the name of its Helm release.
+                        description: "Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack: `release` with the name of its Helm release."
                         maxProperties: 32
                         type: object
                     type: object
@@ -1400,9 +1394,9 @@ spec:
                       minLength: 1
                       type: string
                     deadLetterTopic:
-                      description: |-
-                        Topic for records that the destination rejects. Without it, the sink stops at such a record.
-                        Needs `rivven-worker`.
+                      description: >-
+                        Topic for records that the destination rejects. Without it, the sink stops at
+                        such a record. Needs `rivven-worker`.
                       maxLength: 255
                       minLength: 1
                       nullable: true
@@ -1926,10 +1920,7 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: |-
-                  TLS to the brokers, with `certSecretName` as the client certificate; `issuerRef` and
-                  `clientCaSecretName` are refused. The released worker (0.0.22) cannot use TLS: it is refused
-                  there.
+                description: "TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: it is refused there."
                 properties:
                   certSecretName:
                     description: >-
@@ -1940,9 +1931,7 @@ spec:
                     nullable: true
                     type: string
                   clientCaSecretName:
-                    description: |-
-                      Secret with the `ca.crt` by which client certificates are verified. Set: clients must show
-                      one.
+                    description: "Secret with the `ca.crt` by which client certificates are verified. Set: clients must show one."
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -2024,9 +2013,9 @@ spec:
                 maxItems: 32
                 type: array
               topologySpreadConstraints:
-                description: |-
-                  How workers are spread over zones and hosts. Without `labelSelector`, the workers of this
-                  connect are counted.
+                description: >-
+                  How workers are spread over zones and hosts. Without `labelSelector`, the
+                  workers of this connect are counted.
                 items:
                   description: >-
                     TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -2125,11 +2114,7 @@ spec:
                         "topology.kubernetes.io/zone", each zone is a domain of that topology. It's a required field.
                       type: string
                     whenUnsatisfiable:
-                      description: |-
-                        WhenUnsatisfiable indicates how to deal with a pod if it doesn't satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location,
-                          but giving higher precedence to topologies that would help reduce the
-                          skew.
-                        A constraint is considered "Unsatisfiable" for an incoming pod if and only if every possible node assignment for that pod would violate "MaxSkew" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won't make it *more* imbalanced. It's a required field.
+                      description: "WhenUnsatisfiable indicates how to deal with a pod if it doesn't satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location,   but giving higher precedence to topologies that would help reduce the   skew. A constraint is considered \"Unsatisfiable\" for an incoming pod if and only if every possible node assignment for that pod would violate \"MaxSkew\" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won't make it *more* imbalanced. It's a required field."
                       type: string
                   required:
                   - maxSkew
@@ -2278,9 +2263,9 @@ spec:
                       nullable: true
                       type: integer
                     retainedWalBytes:
-                      description: |-
-                        WAL that the slot holds back, rounded down to a power of two; 0 below 16 MiB. The worker's
-                        metrics have the exact value.
+                      description: >-
+                        WAL that the slot holds back, rounded down to a power of two; 0 below 16 MiB.
+                        The worker's metrics have the exact value.
                       format: uint64
                       maximum: 9007199254740991.0
                       minimum: 0.0

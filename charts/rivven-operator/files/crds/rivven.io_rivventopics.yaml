@@ -93,9 +93,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: |-
-                      Namespace of the RivvenCluster. Default: the namespace of this object. Another namespace
-                      must be allowed by the cluster (`spec.allowedNamespaces`).
+                    description: "Namespace of the RivvenCluster. Default: the namespace of this object. Another namespace must be allowed by the cluster (`spec.allowedNamespaces`)."
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -171,10 +169,7 @@ spec:
                     type: integer
                 type: object
               deleteOnRemove:
-                description: |-
-                  Delete the topic, and its records, when this object is deleted. Only ever a topic that this
-                  object made or adopted, and only if no other RivvenTopic of the namespace is about it: that
-                  one takes it over.
+                description: "Delete the topic, and its records, when this object is deleted. Only ever a topic that this object made or adopted, and only if no other RivvenTopic of the namespace is about it: that one takes it over."
                 type: boolean
               partitions:
                 default: 1

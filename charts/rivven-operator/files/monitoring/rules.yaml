@@ -75,7 +75,7 @@ groups:
           description: 'A disk may fill without an alert. The condition VolumesFilling of the cluster says what cannot be read.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
       - alert: RivvenHighLag
-        expr: 'max by (namespace, name, group) (rivven_consumer_lag_records) > 10000'
+        expr: 'max by (namespace, name, group) (rivven_consumer_lag_records) > 10000 unless on (namespace, name) rivven_operator_condition{type="RecordsLost"}'
         for: 5m
         labels:
           severity: warning
@@ -84,7 +84,7 @@ groups:
           description: 'See whether its consumers run. If they do, add some, up to one for each partition.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#consumers-are-behind'
       - alert: RivvenNotReady
-        expr: 'max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}) == 1'
+        expr: 'max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) == 1'
         for: 15m
         labels:
           severity: warning
@@ -93,7 +93,7 @@ groups:
           description: 'Its status says why. Look up the reason.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
       - alert: RivvenTopicsNotReady
-        expr: 'count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}) > 0'
+        expr: 'count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) > 0'
         for: 15m
         labels:
           severity: warning
@@ -102,7 +102,7 @@ groups:
           description: 'Their status says why. Look up the reason.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
       - alert: RivvenBackupFailed
-        expr: 'max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1'
+        expr: 'max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1'
         for: 15m
         labels:
           severity: warning
@@ -128,6 +128,24 @@ groups:
           summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the broker has lost'
           description: 'The others are saved. See what the broker went through since the backup before.'
           runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+      - alert: RivvenBackupBehind
+        expr: 'max by (namespace, name) (rivven_backup_behind_seconds) > 120'
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than two minutes behind'
+          description: 'A lost disk would lose all records since. Its status says why.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+      - alert: RivvenRecordsLost
+        expr: 'max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) == 1'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup'
+          description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
       - alert: RivvenSpecRefused
         expr: 'max by (kind, namespace, name, reason) (rivven_operator_condition{type="SpecAccepted",status="False"}) == 1'
         for: 15m

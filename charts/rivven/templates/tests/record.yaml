@@ -1,6 +1,7 @@
 {{- $name := include "rivven.name" . }}
 {{- $image := .Values.test.image }}
 {{- $tag := $image.tag | default .Chart.AppVersion }}
+{{- $tls := (include "rivven.spec" . | fromYaml).tls | default dict }}
 # Brokers' images have no client in them; the operator's has.
 apiVersion: v1
 kind: Pod
@@ -26,7 +27,18 @@ spec:
     - name: exchange
       image: {{ $image.repository }}{{ if not (hasPrefix "@" $tag) }}:{{ end }}{{ $tag }}
       imagePullPolicy: {{ $image.pullPolicy }}
-      args: [exchange, --broker, "rivven-{{ $name }}.{{ .Release.Namespace }}.svc:9292"]
+      args:
+        - exchange
+        - --broker=rivven-{{ $name }}.{{ .Release.Namespace }}.svc:9292
+      {{- if $tls.enabled }}
+        - --tls-ca=/tls/ca.crt
+        {{- if $tls.clientCaSecretName }}
+        - --tls-cert=/tls/tls.crt
+        - --tls-key=/tls/tls.key
+        {{- end }}
+      volumeMounts:
+        - {name: tls, mountPath: /tls, readOnly: true}
+      {{- end }}
       resources:
         requests: {cpu: 10m, memory: 16Mi}
         limits: {memory: 64Mi}
@@ -35,3 +47,17 @@ spec:
         readOnlyRootFilesystem: true
         capabilities:
           drop: [ALL]
+  {{- if $tls.enabled }}
+  volumes:
+    - name: tls
+      projected:
+        sources:
+          - configMap:
+              name: rivven-{{ $name }}-config
+              items: [{key: ca.crt, path: ca.crt}]
+          {{- if $tls.clientCaSecretName }}
+          - secret:
+              name: {{ $tls.certSecretName | default (printf "rivven-%s-tls" $name) | quote }}
+              items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+          {{- end }}
+  {{- end }}

@@ -163,12 +163,12 @@ async fn begins_with_it(place: &Place, connection: &mut Client) -> Result<()> {
     let [delete, ready, topics] = &blocks("bash")[..] else {
         anyhow::bail!("the page has other steps");
     };
-    shell(place, delete).await?;
+    place.shell(delete).await?;
     let manifest = blocks("yaml").pop().context("the manifest")?;
     let mut spec = serde_saphyr::from_str::<Value>(manifest.trim_start())?["spec"].take();
     spec["restoreFrom"]["source"] = json!({ "url": "file:///quickstart", "claimName": "backups" });
     place.cluster("orders", spec).await?;
-    shell(place, ready).await?;
+    place.shell(ready).await?;
 
     let mut other = place.connect("rivven-orders-0").await?;
     let saved = connection.consume("orders", 0, 0, 1000).await?;
@@ -183,29 +183,10 @@ async fn begins_with_it(place: &Place, connection: &mut Client) -> Result<()> {
 
     let settings = json!({ "partitions": 1, "config": { "retentionMs": 3_600_000 } });
     place.topic("orders", "orders", settings).await?;
-    shell(place, topics).await?;
+    place.shell(topics).await?;
     let topic = place.topic_is("orders", Phase::Ready).await?;
     let config = topic.status.context("a status")?.config;
     ensure!(config["retention.ms"] == "3600000", "{config:?}");
-    Ok(())
-}
-
-/// Runs commands of a page in the namespace of the place.
-async fn shell(place: &Place, commands: &str) -> Result<()> {
-    let helm = variable("RIVVEN_E2E_HELM")?;
-    let tools = std::path::Path::new(&helm).parent().context("a folder")?;
-    let path = format!("{}:{}", tools.display(), std::env::var("PATH")?);
-    let commands = commands.replace(
-        "kubectl ",
-        &format!("kubectl --namespace {} ", place.namespace),
-    );
-    let output = Command::new("bash")
-        .args(["-euc", &commands])
-        .env("PATH", path)
-        .output()
-        .await?;
-    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
-    ensure!(output.status.success(), "{commands}\n{said}");
     Ok(())
 }
 

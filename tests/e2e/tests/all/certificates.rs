@@ -130,8 +130,29 @@ async fn an_authority_is_changed_in_steps_and_nothing_is_lost() -> Result<()> {
     place.done().await
 }
 
+/// Creates an Issuer with a CA of its own, which is in the Secret of the same name.
+pub(crate) async fn issuer(place: &Place, name: &str) -> Result<()> {
+    let root = format!("{name}-root");
+    ask(place, "Issuer", &root, json!({ "selfSigned": {} })).await?;
+    let ca = json!({ "isCA": true, "commonName": name, "secretName": name, "issuerRef": { "name": root, "kind": "Issuer" } });
+    ask(place, "Certificate", name, ca).await?;
+    ask(
+        place,
+        "Issuer",
+        name,
+        json!({ "ca": { "secretName": name } }),
+    )
+    .await
+    .map(drop)
+}
+
 /// An object of cert-manager.
-async fn ask(place: &Place, kind: &str, name: &str, spec: Value) -> Result<Api<DynamicObject>> {
+pub(crate) async fn ask(
+    place: &Place,
+    kind: &str,
+    name: &str,
+    spec: Value,
+) -> Result<Api<DynamicObject>> {
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", kind));
     let api =
         Api::<DynamicObject>::namespaced_with(place.client.clone(), &place.namespace, &resource);
@@ -155,18 +176,7 @@ async fn cert_manager_issues_and_renews_the_certificate() -> Result<()> {
         "{waits:?}"
     );
 
-    ask(&place, "Issuer", "root", json!({ "selfSigned": {} })).await?;
-    let root = json!({
-        "isCA": true, "commonName": "root", "secretName": "root", "issuerRef": { "name": "root", "kind": "Issuer" },
-    });
-    ask(&place, "Certificate", "root", root).await?;
-    ask(
-        &place,
-        "Issuer",
-        "internal",
-        json!({ "ca": { "secretName": "root" } }),
-    )
-    .await?;
+    issuer(&place, "internal").await?;
     place.cluster_is("x", Phase::Ready).await?;
     topic(&place).await?;
 

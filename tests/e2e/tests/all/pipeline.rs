@@ -44,7 +44,7 @@ const WRITER: &str = "
         END LOOP;
     END $$";
 
-async fn lake(args: &[&str]) -> Result<String> {
+pub(crate) async fn lake(args: &[&str]) -> Result<String> {
     let script = format!("{}/tests/cluster/lake.sh", variable("RIVVEN_E2E_ROOT")?);
     let output = Command::new(script).args(args).output().await?;
     ensure!(

@@ -21,14 +21,20 @@ fn reason(status: &RivvenConnectStatus) -> &str {
 /// A database with the table `orders`, a broker, and a Secret by which workers reach the one.
 pub(crate) async fn setting(name: &str) -> Result<(Place, Postgres)> {
     let place = Place::new(name).await?;
+    let database = database(&place, "login").await?;
+    place.cluster("one", json!({})).await?;
+    place.cluster_is("one", Phase::Ready).await?;
+    Ok((place, database))
+}
+
+/// A database with the table `orders`, and its login in this Secret.
+pub(crate) async fn database(place: &Place, secret: &str) -> Result<Postgres> {
     let password = r#"s3"c'r$e{t}@:/?%41"#;
     let database = Postgres::start(password).await?;
     database
         .sql("CREATE TABLE orders (id int PRIMARY KEY, item text)")
         .await?;
-    place.cluster("one", json!({})).await?;
-    place.cluster_is("one", Phase::Ready).await?;
-    let login = json!({ "metadata": { "name": "login" }, "stringData": {
+    let login = json!({ "metadata": { "name": secret }, "stringData": {
         "host": place.host().await?, "port": database.port.to_string(), "database": "postgres", "user": "postgres",
         "password": password,
     } });
@@ -36,7 +42,7 @@ pub(crate) async fn setting(name: &str) -> Result<(Place, Postgres)> {
         .api::<Secret>()
         .create(&PostParams::default(), &serde_json::from_value(login)?)
         .await?;
-    Ok((place, database))
+    Ok(database)
 }
 
 fn source() -> Value {

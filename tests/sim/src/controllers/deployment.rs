@@ -53,14 +53,17 @@ fn reconcile(store: &mut Store, nodes: &Nodes, key: &Key, deployment: &Value) {
     let old = existing
         .iter()
         .any(|(_, pod)| !is_current(pod) && !ended(pod));
-    let active = existing
+    let active: Vec<_> = existing
         .iter()
         .filter(|(_, pod)| is_current(pod) && !deleting(pod) && !ended(pod))
-        .count();
+        .collect();
     let wanted = usize::try_from(int(deployment, "/spec/replicas", 1)).unwrap_or(0);
+    for (surplus, _) in active.iter().skip(wanted) {
+        let _ = store.delete(&kind, surplus, &json!({}));
+    }
     let mut refused = None;
     if !old {
-        for _ in active..wanted {
+        for _ in active.len()..wanted {
             // A number that nobody has: as good as the random letters of the real one.
             let name = |nth: usize| format!("{}-{revision}-{nth}", key.name);
             let free = (0..1_000).map(name).find(|name| {

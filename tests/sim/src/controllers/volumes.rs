@@ -59,6 +59,10 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
         store.edit(&key, |c| match text(c, "/status/phase") {
             "Bound" => grow(c, behaviour, used, &now),
             _ if behaviour == VolumeBehaviour::Unbound => {}
+            // It names a volume that was never provisioned.
+            _ if c["spec"]["volumeName"]
+                .as_str()
+                .is_some_and(|name| !name.starts_with("pvc-")) => {}
             _ => {
                 c["spec"]["volumeName"] = format!("pvc-{}", text(c, "/metadata/uid")).into();
                 c["status"]["phase"] = "Bound".into();

@@ -1,0 +1,105 @@
+//! The status of a continuous backup.
+
+use rivven_sim::Behaviour;
+use serde_json::{Value, json};
+
+use crate::one_broker::running;
+use crate::support::{World, backup};
+
+const BACKUPS: &str = "rivvenbackups.rivven.io";
+
+/// A broker with a continuous backup that has caught up.
+pub async fn followed() -> World {
+    let world = running().await;
+    let saved = json!({ "point": "20200101T020000Z", "records": 5, "bytes": 7, "gaps": 0 });
+    world.sim.behave(move |pod| {
+        (pod["spec"]["containers"][0]["args"][0] == "create")
+            .then(|| Behaviour::EndsWith(0, saved.to_string()))
+    });
+    catch_up(&world);
+    world.sim.apply(backup(
+        &json!({ "schedule": "0 3 * * *", "continuous": {}, "retention": { "keepLast": 1 } }),
+    ));
+    world.settle().await.unwrap();
+    world
+}
+
+fn catch_up(world: &World) {
+    world.fleet.report(
+        "follower",
+        json!({ "recoverableUntil": world.sim.now(), "behindSeconds": 1 }),
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_is_written_once_a_minute_and_not_while_idle() {
+    let world = followed().await;
+    let before = world.log().writes().0.len();
+    for _ in 0..60 {
+        catch_up(&world);
+        world.pass(5).await;
+    }
+    let writes = world.log().writes().0.len() - before;
+    assert!((4..=5).contains(&writes), "{writes} writes in five minutes");
+    assert_ne!(
+        world.status(BACKUPS, "b")["recoverableUntil"],
+        "2020-01-01T02:00:00Z"
+    );
+
+    world.pass(80).await;
+    let requests = || {
+        world
+            .log()
+            .only(|entry| entry.key.name.ends_with('b'))
+            .0
+            .len()
+    };
+    let before = requests();
+    world.pass(600).await;
+    assert_eq!(requests(), before);
+
+    world.sim.edit(BACKUPS, "default", "b", |backup| {
+        backup["spec"]["continuous"] = Value::Null;
+    });
+    world.settle().await.unwrap();
+    assert!(world.sim.list("deployments.apps").is_empty());
+    assert!(
+        !world
+            .metrics
+            .encode()
+            .unwrap()
+            .contains("rivven_backup_behind_seconds{")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_is_silent_failing_or_restarting_counts_as_behind() {
+    let world = followed().await;
+    let until = world.sim.now();
+    for (report, cause) in [
+        (Value::Null, "does not answer"),
+        (
+            json!({ "recoverableUntil": until, "behindSeconds": 200, "error": "503 Slow Down" }),
+            "503 Slow Down",
+        ),
+        (
+            json!({ "behindSeconds": 1, "error": "disk full" }),
+            "disk full",
+        ),
+    ] {
+        world.fleet.report("follower", report);
+        world.pass(150).await;
+        let status = world.status(BACKUPS, "b");
+        assert_eq!(status["reason"], "BackupBehind");
+        assert!(status["message"].to_string().contains(cause), "{status:#}");
+        let metrics = world.metrics.encode().unwrap();
+        let behind = metrics
+            .lines()
+            .find(|line| line.starts_with("rivven_backup_behind_seconds{"))
+            .unwrap();
+        assert!(behind.rsplit(' ').next().unwrap().parse::<u32>().unwrap() > 120);
+        catch_up(&world);
+        world.pass(20).await;
+        assert_eq!(world.phase(BACKUPS, "b"), "Ready");
+    }
+}

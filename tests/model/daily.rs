@@ -1,0 +1,258 @@
+//! Daily work with a single broker: resizing, pausing, stopping, and changes that restart nothing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rivven_sim::{Behaviour, Fault, Matcher};
+use serde_json::{Value, json};
+
+use crate::one_broker::{close_windows, message, reports, restart_operator, running};
+use crate::support::{
+    EACH, World, backup, change, condition, one_of_each, pods, ready, status, topic,
+};
+
+fn memory(limit: &str) -> Value {
+    json!({ "resources": { "limits": { "memory": limit }, "requests": { "memory": "64Mi" } } })
+}
+
+fn limit(world: &World) -> Value {
+    world.sim.list("pods")[0]["spec"]["containers"][0]["resources"]["limits"]["memory"].clone()
+}
+
+/// A broker with a memory limit and a topic, outside of its maintenance window.
+async fn limited() -> World {
+    let world = running().await;
+    change(&world, &memory("1Gi"));
+    world
+        .sim
+        .apply(topic("orders", &json!({ "clusterRef": { "name": "x" } })));
+    ready(&world, 1).await.unwrap();
+    close_windows(&world).await;
+    world
+}
+
+/// The phases that were written to an object after the first `since` changes, besides Ready.
+fn other_phases(world: &World, name: &str, since: usize) -> BTreeSet<String> {
+    let history = world.sim.history();
+    let changes = history[since..]
+        .iter()
+        .filter(|change| change.key.name == name);
+    let phases = changes.filter_map(|change| change.after.as_ref()?["status"]["phase"].as_str());
+    phases
+        .filter(|phase| *phase != "Ready")
+        .map(str::to_owned)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_is_resized_outside_its_window_and_counts_as_current() {
+    let mut world = limited().await;
+    let (before, since) = (pods(&world), world.sim.history().len());
+    for size in ["2Gi", "3Gi"] {
+        change(&world, &memory(size));
+        ready(&world, 1).await.unwrap();
+        assert_eq!(limit(&world), size);
+    }
+    assert_eq!(other_phases(&world, "orders", since), [].into());
+    change(&world, &json!({ "maintenanceWindows": null }));
+    restart_operator(&mut world).await;
+    reports(&world, "AsWanted").await;
+    assert_eq!(pods(&world), before);
+
+    world.sim.edit("statefulsets.apps", "default", "rivven-x", |set| set["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] = json!("now"));
+    ready(&world, 1).await.unwrap();
+    assert_ne!(pods(&world), before, "any other change still restarts it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resize_that_is_deferred_waits_and_one_that_is_infeasible_restarts() {
+    for (reason, reported) in [
+        ("Deferred", "ResizeDeferred"),
+        ("Infeasible", "OutsideMaintenanceWindow"),
+    ] {
+        let world = limited().await;
+        let before = pods(&world);
+        world.sim.edit("pods", "default", "rivven-x-0", |pod| {
+            pod["status"]["containerStatuses"][0]["resources"] = memory("1Gi")["resources"].take();
+            pod["status"]["conditions"]
+                .as_array_mut()
+                .unwrap()
+                .push(json!({ "type": "PodResizePending", "status": "True", "reason": reason }));
+        });
+        change(&world, &memory("2Gi"));
+        reports(&world, reported).await;
+        assert_eq!(world.phase("rivventopics.rivven.io", "orders"), "Ready");
+        change(&world, &json!({ "maintenanceWindows": null }));
+        world.settle().await.unwrap();
+        assert_eq!(pods(&world) == before, reason == "Deferred");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_kubernetes_and_a_lower_memory_limit_need_a_restart() {
+    for size in ["2Gi", "512Mi"] {
+        let mut world = limited().await;
+        world.stop();
+        let is_older = size == "2Gi";
+        world.start(|session| {
+            if is_older {
+                session.on(
+                    Matcher {
+                        plural: Some("pods".into()),
+                        ..Matcher::writes()
+                    },
+                    1,
+                    Fault::Answer(404),
+                );
+            }
+        });
+        change(&world, &memory(size));
+        reports(&world, "OutsideMaintenanceWindow").await;
+        assert_eq!(limit(&world), "1Gi");
+        assert_eq!(
+            status(&world)["plan"],
+            json!([{ "step": "RestartPod", "on": "0" }])
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_pause_nor_a_change_without_restart_changes_a_phase() {
+    let world = limited().await;
+    let (before, since) = (pods(&world), world.sim.history().len());
+    change(
+        &world,
+        &json!({ "networkPolicy": { "clientsFrom": ["shop"] }, "externalAccess": { "type": "NodePort" } }),
+    );
+    reports(&world, "AsWanted").await;
+    assert!(
+        json!(world.sim.list("networkpolicies.networking.k8s.io"))
+            .to_string()
+            .contains("shop")
+    );
+    // A newer operator renders other objects.
+    for (resource, name) in [
+        ("configmaps", "rivven-x-config"),
+        ("statefulsets.apps", "rivven-x"),
+    ] {
+        world.annotate(resource, name, "rivven.io/desired-hash", Some("older"));
+    }
+    reports(&world, "AsWanted").await;
+
+    change(&world, &json!({ "paused": true }));
+    reports(&world, "Paused").await;
+    assert_eq!(
+        message(&world),
+        "1 of 1 broker ready; reconciliation is paused"
+    );
+    change(
+        &world,
+        &json!({ "storage": { "size": "2Gi" }, "config": { "logLevel": "debug" } }),
+    );
+    reports(&world, "Paused").await;
+    assert!(message(&world).ends_with("changes are not applied"));
+    assert_eq!(condition(&status(&world), "Ready")["status"], "True");
+    assert!(
+        condition(&status(&world), "Stalled").is_null() && status(&world)["blockedBy"].is_null()
+    );
+    for name in ["x", "orders"] {
+        assert_eq!(other_phases(&world, name, since), [].into(), "{name}");
+    }
+    assert_eq!(pods(&world), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_cluster_keeps_its_volume_and_everything_waits_for_it() {
+    let world = one_of_each().await;
+    close_windows(&world).await;
+    let (claims, since) = (
+        world.sim.list("persistentvolumeclaims"),
+        world.sim.history().len(),
+    );
+    change(&world, &json!({ "stopped": true }));
+    reports(&world, "Stopped").await;
+    world.sim.advance(Duration::from_hours(60));
+    world.pass(30).await;
+    assert!(world.sim.get("pods", "default", "rivven-x-0").is_none());
+    assert_eq!(world.sim.list("cronjobs.batch")[0]["spec"]["suspend"], true);
+    assert!(
+        !world
+            .metrics
+            .encode()
+            .unwrap()
+            .contains("rivven_broker_ready{")
+    );
+    for (resource, name) in &EACH[1..4] {
+        assert_eq!(world.status(resource, name)["reason"], "ClusterStopped");
+    }
+
+    change(&world, &json!({ "stopped": false }));
+    ready(&world, 1).await.unwrap();
+    for (resource, name) in &EACH[..4] {
+        assert_eq!(world.phase(resource, name), "Ready", "{name}");
+        let phases = other_phases(&world, name, since);
+        assert!(
+            phases.contains("Pending") && !phases.contains("Degraded"),
+            "{name}: {phases:?}"
+        );
+    }
+    assert_eq!(world.sim.list("persistentvolumeclaims"), claims);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_storage_class_in_use_can_be_written_into_the_spec() {
+    let world = running().await;
+    world.sim.edit(
+        "persistentvolumeclaims",
+        "default",
+        "data-rivven-x-0",
+        |claim| claim["spec"]["storageClassName"] = json!("standard"),
+    );
+    let before = pods(&world);
+    for (class, reason) in [
+        ("standard", "AsWanted"),
+        ("other", "StorageClassChangeRefused"),
+        ("", "AsWanted"),
+    ] {
+        change(&world, &json!({ "storage": { "storageClassName": class } }));
+        reports(&world, reason).await;
+    }
+    assert_eq!(pods(&world), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_condition_names_the_connection_limit() {
+    let world = running().await;
+    for (connections, is_reported) in [(99, false), (100, true), (3, false)] {
+        world.fleet.report("connections", json!(connections));
+        world.pass(310).await;
+        let reported = condition(&status(&world), "ConnectionsAvailable");
+        assert_eq!(
+            reported.to_string().contains("config.maxConnectionsPerIp"),
+            is_reported
+        );
+        assert_eq!(status(&world)["phase"], "Ready");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_cluster_or_claim_is_named() {
+    let world = running().await;
+    world
+        .sim
+        .apply(topic("orders", &json!({ "clusterRef": { "name": "y" } })));
+    world.sim.behave_image(
+        "operator:test",
+        Behaviour::Unschedulable("persistentvolumeclaim \"nope\" not found".to_owned()),
+    );
+    world.sim.apply(backup(&json!({})));
+    world.pass(60).await;
+    assert_eq!(
+        world.status("rivventopics.rivven.io", "orders")["message"],
+        "RivvenCluster default/y does not exist; clusters in default: x"
+    );
+    assert_eq!(
+        world.status("rivvenbackups.rivven.io", "b")["reason"],
+        "PrerequisiteMissing"
+    );
+}

@@ -1,0 +1,232 @@
+//! The rebuild of a lost volume, with several nodes and with an operator that is killed.
+
+use rivven_sim::{Behaviour, Fault};
+use serde_json::{Value, json};
+
+use crate::continuous::followed;
+use crate::one_broker::{CLUSTERS, delete, lose_volume, message, prunes, reports, uid};
+use crate::restore::{restored, restores_end, written};
+use crate::support::{World, change, condition, ready, status, topic, until};
+
+const CLAIMS: &str = "persistentvolumeclaims";
+const CLAIM: &str = "data-rivven-x-0";
+
+fn rebuilds_succeed(world: &World) {
+    let lost = json!([{ "topic": "orders", "partition": 2, "from": 12, "to": 1_000_012 }]);
+    let result = json!({ "point": "20200101T020000Z", "records": 12, "until": "2020-01-01T09:00:00Z", "lost": lost });
+    restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));
+}
+
+async fn protected(mode: &str) -> World {
+    let world = followed().await;
+    rebuilds_succeed(&world);
+    let broker = uid(&world, "pods", "rivven-x-0");
+    change(
+        &world,
+        &json!({ "storage": { "rebuild": { "backupRef": { "name": "b" }, "mode": mode } } }),
+    );
+    ready(&world, 1).await.unwrap();
+    assert_eq!(
+        uid(&world, "pods", "rivven-x-0"),
+        broker,
+        "it restarts no broker"
+    );
+    world
+}
+
+fn has_started(world: &World) -> bool {
+    world
+        .sim
+        .get("pods", "default", "rivven-x-0")
+        .is_some_and(|pod| pod["spec"]["nodeName"].is_string())
+}
+
+/// Waits for Ready, and fails if a broker starts before the Job has written its volume.
+async fn rebuilt(world: &World) {
+    until(world, "the old broker gone", |_| !has_started(world)).await;
+    until(world, "rebuilt", |status| {
+        let job = world
+            .sim
+            .get("jobs.batch", "default", "rivven-x-restore")
+            .unwrap_or_default();
+        assert!(!has_started(world) || job["status"]["succeeded"] == 1);
+        has_started(world) && status["reason"] == "AsWanted"
+    })
+    .await;
+    world.settle().await.unwrap();
+    let lost = condition(&status(world), "RecordsLost");
+    assert_eq!(lost["status"], "True");
+    assert!(
+        ["2020-01-01T09:00:00Z", "orders/2 from offset 12"]
+            .iter()
+            .all(|part| lost.to_string().contains(part)),
+        "{lost}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_volume_is_rebuilt_wherever_the_operator_is_killed() {
+    for nth in 1.. {
+        let mut world = protected("Automatic").await;
+        world.stop();
+        lose_volume(&world, 0);
+        world.pass(20).await;
+        assert!(
+            !has_started(&world),
+            "no empty broker starts while the operator is down"
+        );
+        let session = world.start(|session| session.on_write(nth, Fault::CutAfter));
+        rebuilt(&world).await;
+        assert!(!prunes(&world));
+        assert_eq!(world.sim.list("deployments.apps")[0]["spec"]["replicas"], 1);
+        if !session.is_cut() {
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_rebuild_needs_its_own_request_and_nothing_is_pruned_until_it_is_acknowledged() {
+    let world = protected("OnRequest").await;
+    for _ in 0..2 {
+        lose_volume(&world, 0);
+        world.pass(200).await;
+        assert!(
+            message(&world).ends_with("kubectl rivven rebuild x -n default"),
+            "{}",
+            message(&world)
+        );
+        assert!(!has_started(&world) && !prunes(&world));
+        world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+        rebuilt(&world).await;
+        assert!(!prunes(&world));
+        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.settle().await.unwrap();
+        assert!(prunes(&world) && condition(&status(&world), "RecordsLost").is_null());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_rebuilt_while_the_node_is_unreachable() {
+    let world = protected("Automatic").await;
+    let (pod, claim) = (
+        world.sim.get("pods", "default", "rivven-x-0").unwrap(),
+        uid(&world, CLAIMS, CLAIM),
+    );
+    let set_ready = |ready: &str| {
+        world.sim.edit(
+            "nodes",
+            "",
+            pod["spec"]["nodeName"].as_str().unwrap(),
+            |node| node["status"]["conditions"] = json!([{ "type": "Ready", "status": ready }]),
+        );
+    };
+    set_ready("Unknown");
+    world.pass(400).await;
+    lose_volume(&world, 0);
+    world.pass(400).await;
+    assert_eq!(uid(&world, CLAIMS, CLAIM), claim);
+    assert!(
+        world
+            .sim
+            .get("jobs.batch", "default", "rivven-x-restore")
+            .is_none()
+    );
+    set_ready("True");
+    rebuilt(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_diverged_archive_is_rebuilt_up_to_the_time_that_a_person_names() {
+    let world = protected("Automatic").await;
+    restores_end(
+        &world.sim,
+        Behaviour::EndsWith(4, "the archive has an unconfirmed loss".to_owned()),
+    );
+    lose_volume(&world, 0);
+    reports(&world, "RestoreFailed").await;
+    assert!(!has_started(&world));
+    rebuilds_succeed(&world);
+    world.annotate(
+        CLUSTERS,
+        "x",
+        "rivven.io/rebuild",
+        Some("2020-01-01T09:00:00Z"),
+    );
+    rebuilt(&world).await;
+    let job = world
+        .sim
+        .get("jobs.batch", "default", "rivven-x-restore")
+        .unwrap();
+    assert!(
+        job.to_string()
+            .contains(r#""--until","2020-01-01T09:00:00Z""#)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_new_volume_is_as_large_as_the_lost_one_had_grown() {
+    let world = protected("Automatic").await;
+    change(
+        &world,
+        &json!({ "storage": { "autoExpand": { "max": "20Gi" } } }),
+    );
+    world.settle().await.unwrap();
+    world.annotate(
+        CLAIMS,
+        CLAIM,
+        "rivven.io/grows-to-bytes",
+        Some(&(11_u64 << 30).to_string()),
+    );
+    ready(&world, 1).await.unwrap();
+    lose_volume(&world, 0);
+    rebuilt(&world).await;
+    assert_eq!(status(&world)["storage"], "11Gi");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_backup_a_person_can_start_with_an_empty_volume() {
+    let world = protected("Automatic").await;
+    delete(&world, "rivvenbackups.rivven.io", "b");
+    until(&world, "warned", |status| {
+        condition(status, "RebuildPossible")["status"] == "False"
+    })
+    .await;
+    lose_volume(&world, 0);
+    world.pass(200).await;
+    assert!(message(&world).contains("RivvenBackup b does not exist"));
+    change(&world, &json!({ "storage": { "rebuild": Value::Null } }));
+    reports(&world, "RecordsGone").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_records_expire_only_after_a_confirmation() {
+    let mut world: World = World::new(1);
+    restores_end(&world.sim, written());
+    world.start(|_| {});
+    let mut cluster = restored("x", "Retain");
+    cluster["spec"]["storage"]["deleteExpired"] = json!("ManagedTopics");
+    cluster["spec"]["restoreFrom"]["inheritedMetadata"] =
+        json!({ "labels": { "azure.workload.identity/use": "true" } });
+    world.sim.apply(cluster);
+    world.sim.apply(topic("orders", &json!({ "clusterRef": { "name": "x" }, "partitions": 1, "config": { "retentionMs": 60_000 } })));
+    ready(&world, 1).await.unwrap();
+    assert_eq!(
+        world.sim.list("jobs.batch")[0]["spec"]["template"]["metadata"]["labels"]["azure.workload.identity/use"],
+        "true"
+    );
+
+    world.fleet.publish("orders", 0, 5, None);
+    world.pass(300).await;
+    let kept = condition(&status(&world), "RetentionEnforced");
+    assert!(
+        kept["message"].as_str().unwrap().starts_with("5 records"),
+        "{kept}"
+    );
+    assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
+    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    until(&world, "expired", |_| {
+        world.fleet.read("orders", 0).0.is_empty()
+    })
+    .await;
+}

@@ -4,20 +4,24 @@
 //! data/TOPIC/PARTITION/EPOCH/FROM-NEXT-RECORDS-SHA256-TIMESTAMP.avro
 //! points/TIME.json
 //! losses/TIME.lost, losses/TIME.confirmed
+//! journal/BACKUP/FIRST-LAST-HEADER-HASH.step, ….compacted
+//! owners/GENERATION-UID.owner
+//! runs/TIME.ID.deleting, runs/TIME.ID.naming
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, fs};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 
 use crate::Record;
 use crate::avro::Blocks;
@@ -31,7 +35,7 @@ const POINTS: &str = "points";
 const AHEAD: usize = 2;
 /// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
 /// point of this size would name some 4 TiB of them.
-const LARGEST_FILE: u64 = 64 << 20;
+pub(crate) const LARGEST_FILE: u64 = 64 << 20;
 
 /// An archive, which need not exist yet.
 #[derive(Clone)]
@@ -53,6 +57,21 @@ impl fmt::Display for Damaged {
 }
 
 impl std::error::Error for Damaged {}
+
+/// `None` in place of the error for a file that is damaged or gone.
+pub(crate) fn intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.is::<Damaged>() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Runs a request in its own task. One that is fetched ahead would time out while nobody polls it.
+pub(crate) async fn detached<T: Send + 'static>(
+    request: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    tokio::spawn(request).await?
+}
 
 /// A file as it lies in an archive.
 #[derive(Clone, Debug)]
@@ -146,24 +165,44 @@ impl Archive {
         file: &File,
         content: Bytes,
     ) -> Result<()> {
-        self.put(&path(of, epoch, file), content).await
+        self.put(&path(of, epoch, file), content.into()).await
     }
 
-    pub(crate) async fn put(&self, path: &str, content: Bytes) -> Result<()> {
-        let saved = self.store.put(&self.path(path), content.into()).await;
-        saved
-            .map(drop)
-            .map_err(plain)
-            .with_context(|| format!("{}/{path} cannot be written", self.url))
+    pub(crate) async fn put(&self, path: &str, content: PutPayload) -> Result<()> {
+        let (location, size) = (self.path(path), content.content_length() as u64);
+        let Err(error) = self.store.put(&location, content).await else {
+            return Ok(());
+        };
+        // Another run may have written the same file, in a store that refuses overwrites.
+        let is_refusal = !matches!(error, object_store::Error::Generic { .. });
+        if is_refusal
+            && self
+                .store
+                .head(&location)
+                .await
+                .is_ok_and(|meta| meta.size == size)
+        {
+            return Ok(());
+        }
+        Err(plain(error).context(format!("{}/{path} cannot be written", self.url)))
     }
 
     /// The content of a file that must be there.
-    async fn get(&self, path: &str) -> Result<Bytes> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Bytes> {
+        self.get_range(path, None).await
+    }
+
+    pub(crate) async fn get_range(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let failed = |error| match error {
             object_store::Error::NotFound { .. } => self.damaged(path, "is missing"),
             error => plain(error).context(format!("{}/{path} cannot be read", self.url)),
         };
-        let found = self.store.get(&self.path(path)).await.map_err(failed)?;
+        let options = GetOptions::new().with_range(range);
+        let found = self
+            .store
+            .get_opts(&self.path(path), options)
+            .await
+            .map_err(failed)?;
         if found.meta.size > LARGEST_FILE {
             let how = format!("is damaged: it is larger than {} MiB", LARGEST_FILE >> 20);
             return Err(self.damaged(path, &how));
@@ -171,7 +210,7 @@ impl Archive {
         found.bytes().await.map_err(failed)
     }
 
-    fn damaged(&self, path: &str, how: &str) -> anyhow::Error {
+    pub(crate) fn damaged(&self, path: &str, how: &str) -> anyhow::Error {
         Damaged(format!("{}/{path} {how}", self.url)).into()
     }
 
@@ -190,7 +229,17 @@ impl Archive {
         &'a self,
         of: (&'a str, u32),
         partition: &'a Partition,
+        skip: u64,
+    ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
+        self.records_ahead(of, partition, skip, AHEAD)
+    }
+
+    pub(crate) fn records_ahead<'a>(
+        &'a self,
+        of: (&'a str, u32),
+        partition: &'a Partition,
         mut skip: u64,
+        ahead: usize,
     ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
         let Partition {
             epoch,
@@ -206,8 +255,12 @@ impl Archive {
             skipped
         };
         let first = files.iter().take_while(whole).count();
-        let files = stream::iter(&files[first..]).map(move |file| self.read(of, epoch, file));
-        let blocks = files.buffered(AHEAD).map_ok(stream::iter).try_flatten();
+        let files = stream::iter(first..files.len()).map(move |index| {
+            let (archive, topic, number, file) =
+                (self.clone(), of.0.to_owned(), of.1, files[index].clone());
+            detached(async move { archive.read((&topic, number), epoch, &file).await })
+        });
+        let blocks = files.buffered(ahead).map_ok(stream::iter).try_flatten();
         blocks.map_ok(move |mut block| {
             block.retain(|record| {
                 let wanted = (start..end).contains(&record.offset);
@@ -259,28 +312,37 @@ impl Archive {
         Ok(names)
     }
 
-    /// The name of the restore point of this name or time; without one, of the newest.
-    pub async fn find(&self, wanted: Option<&str>) -> Result<String> {
+    /// The same, but it is an error if there is none.
+    pub(crate) async fn some_points(&self) -> Result<Vec<String>> {
         let names = self.points().await?;
-        let Some(newest) = names.last() else {
-            bail!(
-                "{} holds no restore point: look for the right place with `rivven-backup list --source`",
-                self.url
-            )
-        };
-        // A time is also understood as everybody writes it.
-        let plain = |time: &str| {
-            DateTime::parse_from_rfc3339(time)
-                .map_or(time.to_owned(), |time| crate::point::name(time.into()))
-        };
-        let name = wanted.map_or(newest.clone(), plain);
         ensure!(
-            names.contains(&name),
-            "{} has no restore point {name}; it has {}",
-            self.url,
-            names.join(", ")
+            !names.is_empty(),
+            "{} holds no restore point: look for the right place with `rivven-backup list --source`",
+            self.url
         );
-        Ok(name)
+        Ok(names)
+    }
+
+    /// The restore point of this name, or the newest one at or before this time, or the newest of all.
+    pub async fn find(&self, wanted: Option<&str>) -> Result<String> {
+        let mut names = self.some_points().await?;
+        names.reverse();
+        let Some(wanted) = wanted else {
+            return Ok(names.swap_remove(0));
+        };
+        let found = match DateTime::parse_from_rfc3339(wanted) {
+            Ok(time) => names
+                .iter()
+                .find(|name| **name <= crate::point::name(time.into())),
+            Err(_) => names.iter().find(|name| *name == wanted),
+        };
+        found.cloned().with_context(|| {
+            format!(
+                "{} has no restore point {wanted}; it has {}",
+                self.url,
+                names.join(", ")
+            )
+        })
     }
 
     /// The restore point of this name or time; without one, the newest.
@@ -290,39 +352,51 @@ impl Archive {
 
     /// A restore point that was listed.
     pub async fn read_point(&self, name: &str) -> Result<Point> {
+        self.parse_point(name, Point::read).await
+    }
+
+    pub(crate) async fn parse_point<T>(
+        &self,
+        name: &str,
+        parse: fn(&[u8]) -> Option<T>,
+    ) -> Result<T> {
         let path = point_path(name);
-        Point::read(&self.get(&path).await?)
+        parse(&self.get(&path).await?)
             .ok_or_else(|| self.damaged(&path, "is damaged, or was written by another release"))
     }
 
     /// The same, or `None` if it is damaged.
     pub(crate) async fn read_intact_point(&self, name: &str) -> Result<Option<Point>> {
-        match self.read_point(name).await {
-            Err(error) if error.is::<Damaged>() => Ok(None),
-            read => read.map(Some),
-        }
+        intact(self.read_point(name).await)
     }
 
     /// Writes a restore point. Never over another one: where two runs began in the same second, the
     /// later one waits for the next.
     pub async fn add_point(&self, point: &mut Point) -> Result<()> {
-        loop {
-            let path = point_path(&point.name());
-            let text = point.write()?;
-            match self
-                .store
-                .put_opts(&self.path(&path), text.into(), PutMode::Create.into())
-                .await
+        while !self.create_point(&point.name(), point.write()?).await? {
+            point.time += chrono::Duration::seconds(1);
+        }
+        Ok(())
+    }
+
+    /// Returns false if the name is taken.
+    pub(crate) async fn create_point(&self, name: &str, text: String) -> Result<bool> {
+        let path = point_path(name);
+        match self
+            .store
+            .put_opts(&self.path(&path), text.into(), PutMode::Create.into())
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            // Keys that may not overwrite.
+            Err(object_store::Error::PermissionDenied { .. })
+                if self.written(name).await.is_ok() =>
             {
-                Err(object_store::Error::AlreadyExists { .. }) => {
-                    point.time += chrono::Duration::seconds(1);
-                }
-                written => {
-                    return written
-                        .map(drop)
-                        .map_err(plain)
-                        .with_context(|| format!("{}/{path} cannot be written", self.url));
-                }
+                Ok(false)
+            }
+            Err(error) => {
+                Err(plain(error).context(format!("{}/{path} cannot be written", self.url)))
             }
         }
     }
@@ -351,19 +425,31 @@ impl Archive {
     /// Deletes what runs that were killed have left of a file in a folder. A bucket takes files as
     /// a whole only.
     pub(crate) fn sweep(&self, before: DateTime<Utc>) -> Result<()> {
-        let Some(root) = &self.folder else {
+        self.sweep_folder(DATA, before, |below| parse_path(below).is_some())?;
+        self.sweep_folder(POINTS, before, |below| point_name(below).is_some())
+    }
+
+    pub(crate) fn sweep_folder(
+        &self,
+        folder: &str,
+        before: DateTime<Utc>,
+        is_ours: fn(&str) -> bool,
+    ) -> Result<()> {
+        let Some(root) = self.folder.as_ref().map(|root| root.join(folder)) else {
             return Ok(());
         };
-        let mut folders = vec![root.join(DATA), root.join(POINTS)];
+        let mut folders = vec![root.clone()];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let entry = entry?;
-                let meta = entry.metadata()?;
+                // Another run may have renamed it since.
+                let Ok(meta) = entry.metadata() else { continue };
                 let unfinished = entry
                     .path()
-                    .strip_prefix(root)?
+                    .strip_prefix(&root)?
                     .to_str()
-                    .is_some_and(is_unfinished);
+                    .and_then(final_path)
+                    .is_some_and(is_ours);
                 if meta.is_dir() {
                     folders.push(entry.path());
                 } else if unfinished && meta.modified()? < SystemTime::from(before) {
@@ -418,16 +504,9 @@ fn point_name(below: &str) -> Option<&str> {
 }
 
 /// The store writes a file of the archive as `PATH#NUMBER`, and renames it when it is complete.
-fn is_unfinished(path: &str) -> bool {
-    let Some((path, number)) = path.rsplit_once('#') else {
-        return false;
-    };
-    number.parse::<u64>().is_ok()
-        && match path.split_once('/') {
-            Some((DATA, below)) => parse_path(below).is_some(),
-            Some((POINTS, below)) => point_name(below).is_some(),
-            _ => false,
-        }
+fn final_path(unfinished: &str) -> Option<&str> {
+    let (path, number) = unfinished.rsplit_once('#')?;
+    number.parse::<u64>().is_ok().then_some(path)
 }
 
 /// Where restore points lie, by name.

@@ -116,6 +116,16 @@ impl Writer {
     }
 }
 
+/// Compressed blocks alone. For a few records, the header would be most of a file.
+pub(crate) fn without_header(records: Vec<Record>) -> Result<Bytes> {
+    let mut writer = Writer::new(&[], 1);
+    writer.file.clear();
+    for record in records {
+        writer.add(&record)?;
+    }
+    writer.finish()
+}
+
 /// The records of a file, block by block.
 pub struct Blocks {
     file: Bytes,
@@ -136,6 +146,16 @@ impl Blocks {
         ensure!(get_long(&mut file)? == 0, "its header has another form");
         let mark = take(&mut file, 16)?;
         Ok(Self { file, packed, mark })
+    }
+
+    /// Reads what [`without_header`] wrote.
+    pub(crate) fn without_header(file: Bytes) -> Self {
+        let mark = file.slice(file.len().saturating_sub(16)..);
+        Self {
+            file,
+            packed: true,
+            mark,
+        }
     }
 
     fn read(&mut self) -> Result<Vec<Record>> {
@@ -231,13 +251,18 @@ fn take(from: &mut Bytes, length: usize) -> Result<Bytes> {
 }
 
 fn get_long(from: &mut Bytes) -> Result<i64> {
+    let number = get_varint(from)?;
+    Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
+}
+
+pub(crate) fn get_varint(from: &mut impl Buf) -> Result<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        ensure!(!from.is_empty(), "it ends too early");
+        ensure!(from.has_remaining(), "it ends too early");
         let byte = from.get_u8();
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+            return Ok(number);
         }
     }
     bail!("a number has no end")

@@ -5,26 +5,22 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rivven_protocol::{
-    BatchRecord, PROTOCOL_VERSION, Request, Response, TopicConfigEntry, WireFormat,
-};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use rivven_protocol::{BatchRecord, Request, Response, TopicConfigEntry};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Record;
-use crate::point::Groups;
+use crate::connection::Connection;
+use crate::point::{Groups, RecordId};
+use crate::tls::Tls;
 
-/// How long a broker may take to accept a connection,
-const CONNECT: Duration = Duration::from_secs(10);
-/// and to answer: some questions have it read a whole segment.
+/// How long a broker may take to answer: some questions have it read a whole segment.
 const ANSWER: Duration = Duration::from_mins(2);
 /// How long a broker may be away in the midst of a run, as for a restart, and how often it is tried
 /// meanwhile.
 const AWAY: Duration = Duration::from_mins(2);
 const PACE: Duration = Duration::from_millis(500);
-/// An answer is at most a page of [`crate::reader`] and one more record of 10 MiB.
-const LARGEST: usize = 24 << 20;
+/// How long a caller that retries by itself waits for an answer.
+const QUICK_ANSWER: Duration = Duration::from_secs(20);
 
 /// What the broker said instead of doing what it was asked.
 #[derive(Debug)]
@@ -38,20 +34,70 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
+/// Whether the answer would have had more than the 10 MiB that a broker sends.
+pub(crate) fn is_too_large(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref()
+        .is_some_and(|Refused(message)| message.contains("response send failed"))
+}
+
 /// A broker, by its address.
 pub struct Broker {
     address: String,
-    stream: Option<TcpStream>,
+    tls: Tls,
+    connection: Option<Connection>,
+    retries: bool,
+    /// The last record that was read, with its topic and partition.
+    last_read: Option<(String, u32, RecordId)>,
 }
 
 impl Broker {
     /// Connects to `HOST:PORT`.
     pub async fn connect(address: &str) -> Result<Self> {
+        Self::connect_with(address, &Tls::default()).await
+    }
+
+    pub(crate) async fn connect_with(address: &str, tls: &Tls) -> Result<Self> {
         let mut broker = Self {
             address: address.to_owned(),
-            stream: None,
+            tls: tls.clone(),
+            connection: None,
+            retries: true,
+            last_read: None,
         };
-        broker.once(&Request::Ping).await.map(|_| broker)
+        broker.ping().await.map(|()| broker)
+    }
+
+    /// Waits for a broker that is starting.
+    pub(crate) async fn connect_within(address: &str, tls: &Tls, limit: Duration) -> Result<Self> {
+        let began = Instant::now();
+        loop {
+            match Self::connect_with(address, tls).await {
+                Err(_) if began.elapsed() < limit => sleep(PACE).await,
+                broker => return broker,
+            }
+        }
+    }
+
+    /// A second connection to the same broker.
+    pub(crate) async fn another(&self) -> Result<Self> {
+        Self::connect_with(&self.address, &self.tls).await
+    }
+
+    /// Makes a broken connection an error at once.
+    pub(crate) fn without_retries(self) -> Self {
+        Self {
+            retries: false,
+            ..self
+        }
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(crate) async fn ping(&mut self) -> Result<()> {
+        self.once(&Request::Ping).await.map(drop)
     }
 
     /// The names of all topics, sorted.
@@ -110,21 +156,20 @@ impl Broker {
         topic: &str,
         partition: u32,
         offset: u64,
-        most: u32,
+        mut most: u32,
     ) -> Result<Vec<Record>> {
-        let topic = topic.to_owned();
-        let request = Request::Consume {
-            topic,
-            partition,
-            offset,
-            max_messages: most,
-            isolation_level: None,
-            max_wait_ms: None,
+        let messages = loop {
+            match self.ask(&consume(topic, partition, offset, most)).await {
+                Ok(Response::Messages { messages }) => break messages,
+                Err(error) if most > 1 && is_too_large(&error) => most /= 2,
+                other => other.and_then(|_| bail!(UNEXPECTED))?,
+            }
         };
-        let Response::Messages { messages } = self.ask(&request).await? else {
-            bail!(UNEXPECTED)
-        };
-        Ok(messages.into_iter().map(Record::from).collect())
+        let records: Vec<_> = messages.into_iter().map(Record::from).collect();
+        if let Some(last) = records.last() {
+            self.last_read = Some((topic.to_owned(), partition, last.into()));
+        }
+        Ok(records)
     }
 
     /// The offset of the first record that is not older.
@@ -266,25 +311,56 @@ impl Broker {
     async fn ask(&mut self, request: &Request) -> Result<Response> {
         let began = Instant::now();
         loop {
-            match self.once(request).await {
-                Err(error) if !error.is::<Refused>() && began.elapsed() < AWAY => sleep(PACE).await,
+            let is_same = if self.connection.is_some() {
+                Ok(true)
+            } else {
+                self.is_same().await
+            };
+            // Going on would join the records of two histories.
+            ensure!(
+                !matches!(is_same, Ok(false)),
+                "the broker {} came back without a record that it had before: run the same command again",
+                self.address
+            );
+            let answer = match is_same {
+                Ok(_) => self.once(request).await,
+                Err(error) => Err(error),
+            };
+            match answer {
+                Err(error) if self.retries && !error.is::<Refused>() && began.elapsed() < AWAY => {
+                    sleep(PACE).await;
+                }
                 answer => return answer,
             }
         }
     }
 
+    /// Whether the broker still has the last record that was read, or has only later ones.
+    async fn is_same(&mut self) -> Result<bool> {
+        let Some((topic, partition, last)) = self.last_read.clone() else {
+            return Ok(true);
+        };
+        let found = match self.once(&consume(&topic, partition, last.offset, 1)).await {
+            Ok(Response::Messages { messages }) => messages.into_iter().next().map(Record::from),
+            Err(error) if !error.is::<Refused>() => return Err(error),
+            _ => None,
+        };
+        Ok(found.is_some_and(|record| !last.contradicts((&record).into())))
+    }
+
     async fn once(&mut self, request: &Request) -> Result<Response> {
         loop {
             // Taken out: a connection on which half an answer may be left is not used again.
-            let mut stream = match self.stream.take() {
-                Some(stream) => stream,
-                None => dial(&self.address).await?,
+            let mut connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => Connection::open(&self.address, &self.tls).await?,
             };
-            let answer = timeout(ANSWER, exchange(&mut stream, request)).await;
-            let answer = answer.context("no answer in time").flatten();
+            let limit = if self.retries { ANSWER } else { QUICK_ANSWER };
+            let answer = timeout(limit, connection.exchange(request)).await;
+            let answer = answer.ok().context("no answer in time").flatten();
             let answer = answer
                 .with_context(|| format!("the connection to the broker {} broke", self.address))?;
-            self.stream = Some(stream);
+            self.connection = Some(connection);
             match answer {
                 Response::Error { message } => return Err(Refused(message).into()),
                 Response::Throttled {
@@ -299,46 +375,13 @@ impl Broker {
 const UNEXPECTED: &str =
     "the broker gives the answer to another question: its version is not supported";
 
-async fn dial(address: &str) -> Result<TcpStream> {
-    let connect = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let client_id = "rivven-backup".to_owned();
-        let hello = Request::Handshake {
-            protocol_version: PROTOCOL_VERSION,
-            client_id,
-        };
-        match exchange(&mut stream, &hello).await? {
-            Response::HandshakeResult {
-                compatible: true, ..
-            } => Ok(stream),
-            // No refusal of what is asked next.
-            Response::Error { message } => bail!("it answers: {message}"),
-            _ => bail!("it speaks another version of the protocol"),
-        }
-    };
-    let stream = timeout(CONNECT, connect)
-        .await
-        .context("no answer in time")
-        .flatten();
-    stream.with_context(|| {
-        format!(
-            "no connection to a broker at {address}: check the address, and that the broker runs"
-        )
-    })
-}
-
-async fn exchange(stream: &mut TcpStream, request: &Request) -> Result<Response> {
-    let body = request.to_wire(WireFormat::Postcard, 0)?;
-    let mut frame = u32::try_from(body.len())?.to_be_bytes().to_vec();
-    frame.extend(body);
-    stream.write_all(&frame).await?;
-    let length = usize::try_from(stream.read_u32().await?)?;
-    ensure!(length <= LARGEST, "an answer of {length} bytes");
-    // The released broker writes length and body apart and without TCP_NODELAY: the body waits for
-    // this side to acknowledge the length, which it would do 40 ms later.
-    stream.set_quickack(true)?;
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await?;
-    Ok(Response::from_wire(&body)?.0)
+fn consume(topic: &str, partition: u32, offset: u64, max_messages: u32) -> Request {
+    Request::Consume {
+        topic: topic.to_owned(),
+        partition,
+        offset,
+        max_messages,
+        isolation_level: None,
+        max_wait_ms: None,
+    }
 }

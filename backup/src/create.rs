@@ -1,26 +1,31 @@
 //! Adds to an archive what a broker has and the archive does not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use anyhow::{Context, Result};
-use bytes::Bytes;
+use anyhow::{Context, Result, bail};
 use chrono::Utc;
 use serde::Serialize;
 use serde_json::json;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 
-use crate::Record;
-use crate::archive::{Archive, Epochs, Stored, sha256};
-use crate::avro::Writer;
+use crate::archive::{Archive, Damaged, Epochs, Stored, path};
 use crate::broker::{Broker, Refused};
-use crate::keep::Pruned;
-use crate::point::{File, Partition, Point, Topic};
+use crate::journal::{self, Change};
+use crate::keep::{Keep, Pruned};
+use crate::live::{self, Live, is_compacted};
+use crate::manifest::{Manifest, Notes};
+use crate::owner::Identity;
+use crate::point::{File, Partition, RecordId, Topic};
 use crate::progress::Progress;
 use crate::reader::Reader;
+use crate::state::State;
 use crate::topics::Choice;
+use crate::upload::{Draft, Encoding, Uploads};
+use crate::{Record, loss, runs};
 
-/// A file is ended when it has this size, and a run that is killed loses no more than that.
-const FILE: usize = 8 << 20;
+/// So often a backup begins if concurrent prunes delete files that it builds on.
+const ATTEMPTS: u32 = 5;
 /// A last file that is smaller is written again with what follows, so that many runs do not make
 /// many small files.
 const SHORT: u64 = 1 << 20;
@@ -71,77 +76,177 @@ pub async fn create(
     choice: &Choice,
     level: u32,
 ) -> Result<Created> {
-    let time = Utc::now();
-    let mut stored = archive.files().await?;
-    // Before the ends of partitions: what groups have committed is then never beyond what is saved.
-    let mut groups = broker.groups().await?;
-    for topics in groups.values_mut() {
-        topics.retain(|topic, _| choice.has(topic));
-    }
-    groups.retain(|_, topics| !topics.is_empty());
-
-    let mut topics = Vec::new();
-    for name in broker
-        .topics()
+    Ok(run(broker, archive, &Options::new(choice, level))
         .await?
-        .into_iter()
-        .filter(|name| choice.has(name))
-    {
-        match look(broker, &name).await {
-            Ok((config, bounds)) => topics.push((name, config, bounds)),
-            // It was deleted since.
-            Err(error) if error.is::<Refused>() => {}
-            Err(error) => return Err(error),
+        .created)
+}
+
+pub(crate) struct Options<'a> {
+    pub choice: &'a Choice,
+    pub level: u32,
+    /// Without it, the owner of the archive is not checked.
+    pub identity: Option<&'a Identity>,
+    /// Only noted in the restore point.
+    pub keep: Keep,
+}
+
+impl<'a> Options<'a> {
+    pub fn new(choice: &'a Choice, level: u32) -> Self {
+        Self {
+            choice,
+            level,
+            identity: None,
+            keep: Keep::default(),
         }
     }
-    let total = topics
-        .iter()
-        .flat_map(|(.., bounds)| bounds)
+}
+
+pub(crate) struct Outcome {
+    pub created: Created,
+    /// What is missing, and another run could not save either.
+    pub incomplete: Vec<String>,
+}
+
+pub(crate) async fn run(
+    broker: &mut Broker,
+    archive: &Archive,
+    options: &Options<'_>,
+) -> Result<Outcome> {
+    if let Some(identity) = options.identity {
+        identity.claim(archive).await?;
+    }
+    for number in 1..=ATTEMPTS {
+        match attempt(broker, archive, options).await {
+            Ok(Some(outcome)) => return Ok(outcome),
+            Err(error) if !error.is::<Damaged>() || number == ATTEMPTS => return Err(error),
+            _ => {}
+        }
+    }
+    bail!(
+        "files of the archive were deleted during each of {ATTEMPTS} attempts: check what else deletes there"
+    )
+}
+
+/// `None`: another run interfered, and no restore point is left of it.
+async fn attempt(
+    broker: &mut Broker,
+    archive: &Archive,
+    options: &Options<'_>,
+) -> Result<Option<Outcome>> {
+    let Options {
+        choice,
+        level,
+        identity,
+        keep,
+    } = *options;
+    let saved = State::newest(archive).await?;
+    let being_deleted = runs::being_deleted(archive).await?;
+    let mut stored = archive.files().await?;
+    let mut manifest = saved.successor(Notes {
+        backup: identity.and_then(|identity| identity.backup_name.clone()),
+        keep_last: keep.keep_last,
+        keep_days: keep.keep_days,
+        began: Utc::now(),
+        broker: Some(broker.address().to_owned()),
+        choice: choice.clone(),
+        ..Notes::default()
+    });
+    let mut incomplete = Vec::new();
+    // Before the ends of partitions: what groups have committed is then never beyond what is saved.
+    manifest.point.groups = live::groups(broker, choice, &saved.groups, &mut incomplete).await?;
+    let live = Live::read(broker, choice).await?;
+
+    let mut losses = loss::find(broker, &saved, &live).await?;
+    // Another schedule reports on its own topics.
+    losses.retain(|loss| saved.bases.len() == 1 || choice.has(&loss.topic));
+    if let Some(identity) = identity {
+        loss::check_cluster(archive, identity, broker, &saved, &losses).await?;
+    }
+    loss::protect(archive, &saved, &losses).await?;
+
+    let total = live
+        .topics
+        .values()
+        .flat_map(|topic| &topic.bounds)
         .map(|(start, end)| end - start)
         .sum();
+    let encoding = if being_deleted.is_empty() {
+        Encoding::repeatable(level)
+    } else {
+        Encoding::unique(level)
+    };
     let mut run = Run {
         broker,
         archive,
-        level,
+        encoding,
+        being_deleted,
         progress: Progress::new("saving", total),
         new_records: 0,
+        incomplete,
     };
-    let mut point = Point {
-        time,
-        topics: BTreeMap::new(),
-        groups,
-    };
-    for (name, config, bounds) in topics {
+    for (name, topic) in &live.topics {
+        let compacted = is_compacted(&topic.config)
+            || saved
+                .topics
+                .get(name)
+                .is_some_and(|saved| is_compacted(&saved.config));
         let mut partitions = Vec::new();
-        for (number, bounds) in (0..).zip(bounds) {
+        for (number, &bounds) in (0..).zip(&topic.bounds) {
+            let of = (name.as_str(), number);
+            let is_lost = losses
+                .iter()
+                .any(|loss| (loss.topic.as_str(), loss.partition) == of);
+            if let Some(history) = saved.partition(of).filter(|_| !is_lost) {
+                manifest.notes.add_gaps(of, &history.gaps, bounds);
+            }
             let epochs = stored.remove(&(name.clone(), number)).unwrap_or_default();
-            let saved = run.save((&name, number), bounds, epochs).await;
+            let partition = run
+                .save(of, bounds, epochs, manifest.notes.gaps_of(of), compacted)
+                .await;
             partitions.push(
-                saved
+                partition
                     .with_context(|| format!("partition {number} of {name} could not be saved"))?,
             );
         }
-        point.topics.insert(name, Topic { config, partitions });
+        manifest.point.topics.insert(
+            name.clone(),
+            Topic {
+                config: topic.config.clone(),
+                partitions,
+            },
+        );
     }
-    let new_records = run.new_records;
-    drop(run);
-    crate::loss::detect(broker, archive, &point).await?;
-    archive.add_point(&mut point).await?;
-    Ok(summary(&point, new_records))
+    if manifest
+        .point
+        .partitions()
+        .any(|(.., partition)| partition.error.is_some())
+        && losses.is_empty()
+    {
+        // The journal may have the records that could not be read now.
+        manifest.notes.journal = saved.bases.last().map_or(0, |base| base.notes.journal);
+    }
+    // The archive may have been handed over during a long run.
+    if let Some(identity) = identity {
+        identity.check(archive).await?;
+    }
+    // A run that outlasted a rebuild knows nothing of its gaps, and may have records from within them.
+    let mut is_rebuilt = false;
+    journal::changes_after(archive, saved.newest, |_, change| {
+        is_rebuilt |= matches!(change, Change::Gap { .. })
+    })
+    .await?;
+    if is_rebuilt || !manifest.commit(archive).await? {
+        return Ok(None);
+    }
+    let mut created = summary(&manifest, run.new_records);
+    created.errors.extend(live.unmatched(choice));
+    Ok(Some(Outcome {
+        created,
+        incomplete: run.incomplete,
+    }))
 }
 
-type Bounds = Vec<(u64, u64)>;
-
-async fn look(broker: &mut Broker, topic: &str) -> Result<(BTreeMap<String, String>, Bounds)> {
-    let config = broker.config(topic).await?;
-    let mut bounds = Vec::new();
-    for partition in 0..broker.partitions(topic).await? {
-        bounds.push(broker.bounds(topic, partition).await?);
-    }
-    Ok((config, bounds))
-}
-
-fn summary(point: &Point, new_records: u64) -> Created {
+fn summary(Manifest { point, notes, .. }: &Manifest, new_records: u64) -> Created {
     let mut created = Created {
         point: point.name(),
         records: 0,
@@ -155,11 +260,22 @@ fn summary(point: &Point, new_records: u64) -> Created {
     for (topic, number, partition) in point.partitions() {
         created.records += partition.records;
         created.bytes += partition.bytes;
-        if partition.missing() > 0 {
-            *created.missing.entry(topic.to_owned()).or_default() += partition.missing();
-            let policy = point.topics[topic].config.get("cleanup.policy");
-            if policy.is_none_or(|policy| !policy.contains("compact")) {
-                created.gaps += partition.missing();
+        let skipped = notes
+            .gaps_of((topic, number))
+            .iter()
+            .map(|gap| gap.end.saturating_sub(gap.start.max(partition.start)));
+        // The broker may well have what could not be read.
+        let unread = partition
+            .error
+            .as_ref()
+            .map_or(0, |_| partition.end - partition.saved_end());
+        let missing = partition
+            .missing()
+            .saturating_sub(skipped.sum::<u64>() + unread);
+        if missing > 0 {
+            *created.missing.entry(topic.to_owned()).or_default() += missing;
+            if !is_compacted(&point.topics[topic].config) {
+                created.gaps += missing;
             }
         }
         created.errors.extend(
@@ -175,9 +291,11 @@ fn summary(point: &Point, new_records: u64) -> Created {
 struct Run<'a> {
     broker: &'a mut Broker,
     archive: &'a Archive,
-    level: u32,
+    encoding: Encoding,
+    being_deleted: BTreeSet<String>,
     progress: Progress,
     new_records: u64,
+    incomplete: Vec<String>,
 }
 
 impl Run<'_> {
@@ -186,12 +304,25 @@ impl Run<'_> {
         of: (&str, u32),
         (start, end): (u64, u64),
         epochs: Epochs,
+        gaps: &[Range<u64>],
+        compacted: bool,
     ) -> Result<Partition> {
         let mut error = None;
-        let (mut epoch, newest) = epochs.into_iter().next_back().unwrap_or_default();
+        let (mut epoch, mut newest) = epochs.into_iter().next_back().unwrap_or_default();
         let begun = !newest.is_empty();
+        newest.retain(|stored| !self.being_deleted.contains(&path(of, epoch, &stored.file)));
         let mut files = chain(newest, start);
-        if begun && !self.goes_on(of, &files, end, &mut error).await? {
+        // Its topic may have been created again since, or its broker may have lost records and given
+        // their offsets to others.
+        let goes_on = match files.last().map(|last| RecordId::from(&last.file)) {
+            Some(last) if !gaps.iter().any(|gap| gap.contains(&last.offset)) => {
+                live::difference(self.broker, of, (start, end), last, compacted)
+                    .await?
+                    .is_none()
+            }
+            _ => false,
+        };
+        if begun && !goes_on {
             epoch += 1;
             files.clear();
         }
@@ -199,9 +330,14 @@ impl Run<'_> {
         let at = last.as_ref().map_or(start, |last| last.next);
         self.progress.skip(at - start);
 
-        let mut reader = Reader::new(of, at, end, last.map(|last| last.timestamp));
+        // Searching a gap for records would block producers.
+        let read_to = gaps
+            .last()
+            .filter(|gap| gap.end == end)
+            .map_or(end, |gap| gap.start);
+        let mut reader = Reader::new(of, at, read_to, last.map(|last| last.timestamp));
         let mut page = tolerate(reader.next(self.broker).await, &mut error)?;
-        let mut draft = Draft::new(of, at, self.level);
+        let mut draft = Draft::new(of, at, self.encoding);
         if !page.is_empty()
             && let Some(short) = files.last().filter(|last| last.bytes < SHORT)
             // A damaged one stays, for `verify` to find.
@@ -210,76 +346,24 @@ impl Run<'_> {
             draft = longer;
             files.pop();
         }
-        let mut uploads = Uploads {
-            of: (of.0.to_owned(), of.1),
-            epoch,
-            archive: self.archive.clone(),
-            files,
-            last: None,
-        };
+        let mut uploads = Uploads::new(self.archive, of, epoch, files);
         while !page.is_empty() {
             self.new_records += page.len() as u64;
             // The next page is read while this one is compressed.
             let add = spawn_blocking(move || draft.add(&page).map(|()| draft));
             let (next, added) = tokio::join!(reader.next(self.broker), add);
             page = tolerate(next, &mut error)?;
-            draft = added??;
+            draft = uploads.add_if_full(added??).await?;
             self.progress.reach(draft.next - start);
-            if draft.writer.size() >= FILE || page.is_empty() {
-                let next = Draft::new(of, draft.next, self.level);
-                uploads.add(std::mem::replace(&mut draft, next)).await?;
-            }
         }
-        uploads.wait().await?;
+        let partition = uploads.finish(draft, (start, end)).await?;
         self.progress.end(end - start);
-        let bytes = uploads.files.iter().map(|stored| stored.bytes).sum();
-        let files = uploads
-            .files
-            .into_iter()
-            .map(|stored| stored.file)
-            .collect();
-        let mut partition = Partition {
-            epoch,
-            start,
-            end,
-            records: 0,
-            bytes,
-            files,
-            error,
-        };
-        partition.records = self.archive.before(of, &partition, end).await?;
-        Ok(partition)
-    }
-
-    /// Whether the partition is the one whose records are saved. Its topic may have been created
-    /// again since, or its broker may have lost records and given their offsets to others.
-    async fn goes_on(
-        &mut self,
-        of: (&str, u32),
-        files: &[Stored],
-        end: u64,
-        error: &mut Option<String>,
-    ) -> Result<bool> {
-        let Some(last) = files
-            .last()
-            .map(|last| &last.file)
-            .filter(|last| last.next <= end)
-        else {
-            return Ok(false);
-        };
-        let there = tolerate(
-            self.broker.consume(of.0, of.1, last.next - 1, 1).await,
-            error,
-        )?;
-        let there = there
-            .first()
-            .filter(|record| record.offset == last.next - 1);
-        // A record that was compacted or deleted says nothing.
-        Ok(there.is_none_or(|record| record.timestamp == last.timestamp))
+        self.incomplete.extend(reader.skipped());
+        Ok(Partition { error, ..partition })
     }
 
     async fn again(&self, of: (&str, u32), epoch: u32, file: &File) -> Result<Draft> {
-        let mut draft = Draft::new(of, file.from, self.level);
+        let mut draft = Draft::new(of, file.from, self.encoding);
         for block in self.archive.read(of, epoch, file).await? {
             draft.add(&block?)?;
         }
@@ -317,91 +401,4 @@ fn chain(files: Vec<Stored>, start: u64) -> Vec<Stored> {
         .map(|(from, _)| *from);
     let next = |stored: &Stored| longest.get(&stored.file.next).cloned();
     std::iter::successors(first.and_then(|from| longest.get(&from).cloned()), next).collect()
-}
-
-/// A file that grows.
-struct Draft {
-    from: u64,
-    next: u64,
-    records: u64,
-    timestamp: i64,
-    writer: Writer,
-}
-
-impl Draft {
-    fn new((topic, partition): (&str, u32), from: u64, level: u32) -> Self {
-        let about = [
-            ("rivven.topic", topic),
-            ("rivven.partition", &partition.to_string()),
-        ];
-        Self {
-            from,
-            next: from,
-            records: 0,
-            timestamp: 0,
-            writer: Writer::new(&about, level),
-        }
-    }
-
-    fn add(&mut self, records: &[Record]) -> Result<()> {
-        for record in records {
-            self.writer.add(record)?;
-            self.next = record.offset + 1;
-            self.timestamp = record.timestamp;
-            self.records += 1;
-        }
-        Ok(())
-    }
-
-    fn finish(self) -> Result<(File, Bytes)> {
-        let Self {
-            from,
-            next,
-            records,
-            timestamp,
-            writer,
-        } = self;
-        let content = writer.finish()?;
-        Ok((
-            File {
-                from,
-                next,
-                records,
-                timestamp,
-                sha256: sha256(&content),
-            },
-            content,
-        ))
-    }
-}
-
-/// Files on their way into the archive, one after the other: a file is there only if those before
-/// it are.
-struct Uploads {
-    of: (String, u32),
-    epoch: u32,
-    archive: Archive,
-    files: Vec<Stored>,
-    last: Option<JoinHandle<Result<Stored>>>,
-}
-
-impl Uploads {
-    async fn add(&mut self, draft: Draft) -> Result<()> {
-        self.wait().await?;
-        let (archive, of, epoch) = (self.archive.clone(), self.of.clone(), self.epoch);
-        self.last = Some(tokio::spawn(async move {
-            let (file, content) = draft.finish()?;
-            let bytes = content.len() as u64;
-            archive.save((&of.0, of.1), epoch, &file, content).await?;
-            Ok(Stored { file, bytes })
-        }));
-        Ok(())
-    }
-
-    async fn wait(&mut self) -> Result<()> {
-        if let Some(last) = self.last.take() {
-            self.files.push(last.await??);
-        }
-        Ok(())
-    }
 }

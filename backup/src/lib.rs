@@ -7,15 +7,33 @@
 pub mod archive;
 pub mod avro;
 pub mod broker;
+mod changes;
+#[doc(hidden)]
+pub mod cli;
+mod compact;
+mod compare;
+mod connection;
 pub mod create;
+mod failure;
+mod follow;
+mod journal;
 pub mod keep;
+mod live;
 pub mod loss;
+mod manifest;
+mod owner;
 pub mod point;
 pub mod progress;
 pub mod publish;
 pub mod reader;
+mod rebuild;
+mod runs;
+mod segments;
+mod state;
 mod store;
+mod tls;
 pub mod topics;
+mod upload;
 pub mod verify;
 pub mod volume;
 

@@ -7,13 +7,20 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use chrono::DateTime;
 use futures::TryStreamExt;
 use rivven_fsm::cluster::canary;
 
 use crate::archive::Archive;
-use crate::broker::{Broker, Refused};
-use crate::point::{Partition, Point};
+use crate::broker::Broker;
+use crate::failure::one_line;
+use crate::live::{self, Live, is_compacted};
+use crate::manifest::Manifest;
+use crate::owner::Identity;
+use crate::point::{Partition, Point, RecordId, rfc3339};
+use crate::state::State;
 
+const ALL_GONE: &str = "none of the saved topics exists any more";
 const LOSSES: &str = "losses";
 const LOST: &str = "lost";
 const CONFIRMED: &str = "confirmed";
@@ -35,6 +42,13 @@ impl Markers {
         self.has(point, LOST) && !self.has(point, CONFIRMED)
     }
 
+    /// Whether a loss, confirmed or not, happened between two restore points.
+    pub(crate) fn any_between(&self, from: &str, to: &str) -> bool {
+        self.0
+            .iter()
+            .any(|marker| (from..to).contains(&marker.as_str()))
+    }
+
     /// Protects a restore point if the next of the `later` ones shows a loss, and says whether it did.
     /// Earlier releases wrote no markers.
     pub(crate) async fn detect(
@@ -50,6 +64,11 @@ impl Markers {
         let (Some(before), Some(after)) = (before, first_intact(archive, later).await?) else {
             return Ok(false);
         };
+        // Its run has looked for a loss itself. Of two concurrent runs, the later may have less.
+        if !after.legacy {
+            return Ok(false);
+        }
+        let after = after.point;
         // A later backup may have chosen other topics, so only one without any shows that all are gone.
         let Some(loss) = compare(&before, &after, |_| !after.topics.is_empty()) else {
             return Ok(false);
@@ -86,23 +105,151 @@ pub async fn confirm(archive: &Archive, point: &str) -> Result<()> {
     mark(archive, point, CONFIRMED, "a person confirmed the loss").await
 }
 
-/// Protects the newest restore point if the broker has lost its records. It runs before `new` is
-/// written, so that a run that is killed in between cannot hide the loss.
-pub(crate) async fn detect(broker: &mut Broker, archive: &Archive, new: &Point) -> Result<()> {
-    let mut names = archive.points().await?;
-    names.reverse();
-    let Some(before) = first_intact(archive, &names).await? else {
+/// Confirms those of the restore points that are still protected.
+pub(crate) async fn confirm_all(archive: &Archive, points: &[String]) -> Result<()> {
+    if points.is_empty() {
         return Ok(());
-    };
-    let topics: BTreeSet<String> = broker.topics().await?.into_iter().collect();
-    let loss = match compare(&before, new, |topic| topics.contains(topic)) {
-        None => overwritten(broker, &before, new).await?,
-        loss => loss,
-    };
-    match loss {
-        Some(loss) => mark(archive, &before.name(), LOST, &loss).await,
-        None => Ok(()),
     }
+    for point in protected(archive).await? {
+        if points.contains(&point) {
+            confirm(archive, &point).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Describes the oldest loss that nobody has confirmed.
+pub(crate) async fn unconfirmed(archive: &Archive) -> Result<Option<String>> {
+    match protected(archive).await?.first() {
+        Some(point) => Ok(Some(format!(
+            "the broker lost records after restore point {point}: {}. To accept the loss, annotate the RivvenBackup rivven.io/confirm-loss={point} (without the operator: `rivven-backup confirm-loss`)",
+            cause(archive, point).await?
+        ))),
+        None => Ok(None),
+    }
+}
+
+/// Why a restore point is protected.
+pub(crate) async fn cause(archive: &Archive, point: &str) -> Result<String> {
+    let text = archive.get(&path(point, LOST)).await?;
+    Ok(one_line(&[String::from_utf8_lossy(&text).into_owned()]))
+}
+
+/// A partition whose saved records the broker does not have.
+pub(crate) struct Loss {
+    pub topic: String,
+    pub partition: u32,
+    pub last: RecordId,
+    what: String,
+    /// The broker is not just empty there.
+    has_other_records: bool,
+}
+
+/// `saved` must be loaded before `live` is read: what a concurrent run saves later would look lost.
+pub(crate) async fn find(broker: &mut Broker, saved: &State, live: &Live) -> Result<Vec<Loss>> {
+    let with_records: Vec<_> = saved
+        .partitions()
+        .filter(|(of, history)| history.has_records() && !canary::is_reserved(of.0))
+        .map(|(of, _)| of.0)
+        .collect();
+    let all_gone =
+        !with_records.is_empty() && !with_records.iter().any(|topic| live.names.contains(*topic));
+    let mut losses = Vec::new();
+    for (of, history) in saved.partitions().collect::<Vec<_>>() {
+        let (bounds, now) = (live.bounds(of).unwrap_or_default(), live.topics.get(of.0));
+        // A partition whose records have all expired can begin again at 0, too.
+        let expired = history.next().checked_sub(1).map(|offset| RecordId {
+            offset,
+            timestamp: 0,
+        });
+        let Some(last) = history
+            .last
+            .or(expired.filter(|last| bounds.1 <= last.offset))
+        else {
+            continue;
+        };
+        let what = match now {
+            Some(now) => {
+                // The broker forgets the settings of topics when it restarts.
+                let compacted =
+                    is_compacted(&now.config) || is_compacted(&saved.topics[of.0].config);
+                live::difference(broker, of, bounds, last, compacted).await?
+            }
+            None => all_gone.then(|| ALL_GONE.to_owned()),
+        };
+        let has_other_records = match now {
+            Some(_) => bounds.1 > 0,
+            None => live
+                .topics
+                .values()
+                .flat_map(|topic| &topic.bounds)
+                .any(|(_, end)| *end > 0),
+        };
+        losses.extend(what.map(|what| Loss {
+            topic: of.0.to_owned(),
+            partition: of.1,
+            last,
+            what,
+            has_other_records,
+        }));
+    }
+    Ok(losses)
+}
+
+/// Fails if the losses rather show that the broker is another cluster's.
+pub(crate) async fn check_cluster(
+    archive: &Archive,
+    identity: &Identity,
+    broker: &Broker,
+    saved: &State,
+    losses: &[Loss],
+) -> Result<()> {
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let address = saved
+        .bases
+        .first()
+        .and_then(|base| base.notes.broker.as_deref());
+    let is_in_use = losses.iter().any(|loss| loss.has_other_records);
+    identity
+        .check_anonymous(
+            archive,
+            address.filter(|address| is_in_use && *address != broker.address()),
+        )
+        .await
+}
+
+/// Protects the restore points with the lost records. It runs before anything newer is written, so that
+/// a run that is killed in between cannot hide the loss.
+pub(crate) async fn protect(archive: &Archive, saved: &State, losses: &[Loss]) -> Result<()> {
+    let newest = saved
+        .partitions()
+        .filter_map(|(_, history)| DateTime::from_timestamp_millis(history.last?.timestamp))
+        .max();
+    let until = rfc3339(newest.max(saved.until).unwrap_or_default());
+    let mut done = BTreeSet::new();
+    for loss in losses {
+        let base = saved.base_of(&loss.topic).or(saved.bases.first());
+        let Some(base) = base.filter(|base| done.insert(base.time)) else {
+            continue;
+        };
+        let (markers, mut point) = (Markers::read(archive).await?, base.name());
+        if markers.has(&point, CONFIRMED) {
+            // That was for an earlier loss. This one gets a copy of the restore point.
+            let mut copy = Manifest::read(archive, &point).await?;
+            copy.write(archive).await?;
+            point = copy.point.name();
+        }
+        if !markers.has(&point, LOST) {
+            let text = format!(
+                "{}; a restore until {until} has all that was saved",
+                loss.what
+            );
+            mark(archive, &point, LOST, &text).await?;
+        }
+    }
+    Ok(())
 }
 
 /// What was lost between two restore points. Fewer records or topics alone are no loss: records
@@ -110,7 +257,7 @@ pub(crate) async fn detect(broker: &mut Broker, archive: &Archive, new: &Point) 
 fn compare(before: &Point, after: &Point, exists: impl Fn(&str) -> bool) -> Option<String> {
     with_records(before).next()?;
     if !with_records(before).any(|(topic, ..)| exists(topic)) {
-        return Some("none of the saved topics exists any more".to_owned());
+        return Some(ALL_GONE.to_owned());
     }
     with_records(before).find_map(|(topic, number, partition)| {
         let saved = partition.files.last()?.next;
@@ -121,43 +268,15 @@ fn compare(before: &Point, after: &Point, exists: impl Fn(&str) -> bool) -> Opti
     })
 }
 
-/// Producers may have filled an empty broker beyond the saved offsets before the next backup runs.
-async fn overwritten(broker: &mut Broker, before: &Point, after: &Point) -> Result<Option<String>> {
-    for (topic, number, partition) in with_records(before) {
-        let now = after
-            .topics
-            .get(topic)
-            .and_then(|topic| topic.partitions.get(number as usize));
-        let began_anew = now.is_some_and(|now| now.epoch != partition.epoch);
-        let Some(last) = partition.files.last().filter(|_| began_anew) else {
-            continue;
-        };
-        let offset = last.next - 1;
-        let found = match broker.consume(topic, number, offset, 1).await {
-            Err(error) if error.is::<Refused>() => continue,
-            found => found?,
-        };
-        if found
-            .iter()
-            .any(|record| record.offset == offset && record.timestamp != last.timestamp)
-        {
-            return Ok(Some(format!(
-                "{topic}/{number} has another record at offset {offset}"
-            )));
-        }
-    }
-    Ok(None)
-}
-
 fn with_records(point: &Point) -> impl Iterator<Item = (&str, u32, &Partition)> {
     point
         .partitions()
         .filter(|(topic, _, partition)| partition.records > 0 && !canary::is_reserved(topic))
 }
 
-async fn first_intact(archive: &Archive, names: &[String]) -> Result<Option<Point>> {
+async fn first_intact(archive: &Archive, names: &[String]) -> Result<Option<Manifest>> {
     for name in names {
-        if let Some(point) = archive.read_intact_point(name).await? {
+        if let Some(point) = Manifest::read_intact(archive, name).await? {
             return Ok(Some(point));
         }
     }

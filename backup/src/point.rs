@@ -5,9 +5,12 @@ use std::fmt::{self, Write};
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
-use chrono::{DateTime, NaiveDateTime, Utc};
+use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+use crate::Record;
 
 /// How the file of a point begins. Another form is refused, as it may mean something else. After it
 /// come the hash of the point and the point, so that one changed byte is found.
@@ -60,6 +63,11 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// The offset after the last saved record.
+    pub(crate) fn saved_end(&self) -> u64 {
+        self.files.last().map_or(self.start, |last| last.next)
+    }
+
     /// Offsets without a record: compacted, markers of transactions, or lost on the broker.
     pub fn missing(&self) -> u64 {
         (self.end - self.start).saturating_sub(self.records)
@@ -69,17 +77,16 @@ impl Partition {
 impl Point {
     /// The content of its file.
     pub fn write(&self) -> Result<String> {
-        let text = serde_json::to_string(self)?;
-        Ok(format!("{BEGIN}{}{THEN}{text}}}", sha256(text.as_bytes())))
+        seal(self)
     }
 
     /// A point, if its file is as it was written.
     pub fn read(file: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(file).ok()?.strip_prefix(BEGIN)?;
-        let (hash, text) = text.strip_suffix('}')?.split_once(THEN)?;
-        let point: Self =
-            (hash == sha256(text.as_bytes())).then(|| serde_json::from_str(text).ok())??;
-        point.is_consistent().then_some(point)
+        unseal(file).filter(Self::is_consistent)
+    }
+
+    pub(crate) fn partition(&self, (topic, number): (&str, u32)) -> Option<&Partition> {
+        self.topics.get(topic)?.partitions.get(number as usize)
     }
 
     /// The hash detects damage, but whoever can write the archive can compute it too.
@@ -103,6 +110,60 @@ impl Point {
                 .zip(&topic.partitions)
                 .map(|(number, partition)| (name.as_str(), number, partition))
         })
+    }
+}
+
+/// The file of a restore point with this content.
+pub(crate) fn seal(content: &impl Serialize) -> Result<String> {
+    let text = serde_json::to_string(content)?;
+    Ok(format!("{BEGIN}{}{THEN}{text}}}", sha256(text.as_bytes())))
+}
+
+/// The inverse of [`seal`], if the file is as it was written.
+pub(crate) fn unseal<T: DeserializeOwned>(file: &[u8]) -> Option<T> {
+    let text = std::str::from_utf8(file).ok()?.strip_prefix(BEGIN)?;
+    let (hash, text) = text.strip_suffix('}')?.split_once(THEN)?;
+    (hash == sha256(text.as_bytes())).then(|| serde_json::from_str(text).ok())?
+}
+
+/// In milliseconds, as the timestamps of records are.
+pub(crate) fn rfc3339(time: DateTime<Utc>) -> String {
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+/// Identifies a record. If a broker gives its offset out again, the timestamp differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecordId {
+    pub offset: u64,
+    pub timestamp: i64,
+}
+
+impl RecordId {
+    pub fn next(self) -> u64 {
+        self.offset.saturating_add(1)
+    }
+
+    pub fn contradicts(self, other: Self) -> bool {
+        self.offset == other.offset && self.timestamp != other.timestamp
+    }
+}
+
+impl From<&Record> for RecordId {
+    fn from(record: &Record) -> Self {
+        Self {
+            offset: record.offset,
+            timestamp: record.timestamp,
+        }
+    }
+}
+
+/// The last record of the file.
+impl From<&File> for RecordId {
+    fn from(file: &File) -> Self {
+        Self {
+            offset: file.next.saturating_sub(1),
+            timestamp: file.timestamp,
+        }
     }
 }
 

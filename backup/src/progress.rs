@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How often it is told.
 const ON_TERMINAL: Duration = Duration::from_millis(200);
@@ -22,28 +22,46 @@ static PERCENT: AtomicU64 = AtomicU64::new(0);
 
 /// Answers everybody who asks this port, as long as the process runs. No run fails because it cannot.
 pub async fn tell(port: u16) {
+    serve(port, percent).await;
+}
+
+fn percent() -> String {
+    format!("{{\"percent\":{}}}", PERCENT.load(Ordering::Relaxed))
+}
+
+/// The same with another answer.
+pub(crate) async fn serve(port: u16, body: impl Fn() -> String + Send + 'static) {
     // The first takes IPv4 too, but is missing where the kernel has no IPv6.
     let listener = match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
         listener => listener,
     };
     match listener {
-        Ok(listener) => drop(tokio::spawn(answer_all(listener))),
+        Ok(listener) => {
+            if port == 0
+                && let Ok(address) = listener.local_addr()
+            {
+                eprintln!("progress is reported on port {}", address.port());
+            }
+            tokio::spawn(answer_all(listener, body));
+        }
         Err(error) => eprintln!("nobody can ask port {port} how far the run is: {error}"),
     }
 }
 
-/// One after the other: nobody has many questions.
-async fn answer_all(listener: TcpListener) {
-    while let Ok((asks, _)) = listener.accept().await {
-        let _ = timeout(LIMIT, answer(asks)).await;
+/// Neither a silent client nor a failed `accept` may keep the operator from getting its answer.
+async fn answer_all(listener: TcpListener, body: impl Fn() -> String) {
+    loop {
+        match listener.accept().await {
+            Ok((asks, _)) => drop(tokio::spawn(timeout(LIMIT, answer(asks, body())))),
+            Err(_) => sleep(LIMIT).await,
+        }
     }
 }
 
-async fn answer(mut asks: TcpStream) -> std::io::Result<()> {
+async fn answer(mut asks: TcpStream, body: String) -> std::io::Result<()> {
     // Whatever the question is: there is one answer.
     let _ = asks.read(&mut [0; 1024]).await?;
-    let body = format!("{{\"percent\":{}}}", PERCENT.load(Ordering::Relaxed));
     let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close";
     let length = body.len();
     let answer = format!("{head}\r\ncontent-length: {length}\r\n\r\n{body}");
@@ -153,7 +171,7 @@ mod tests {
     async fn whoever_asks_is_told_how_far_the_run_is() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(answer_all(listener));
+        tokio::spawn(answer_all(listener, percent));
         let mut progress = Progress::new("saving", 8);
         progress.end(3);
         progress.reach(1);

@@ -5,10 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::mem::take;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use futures::future::try_join_all;
 use futures::{Stream, TryStreamExt};
 use serde::Serialize;
 use tokio::time::sleep;
@@ -16,15 +19,19 @@ use tokio::time::sleep;
 use crate::Record;
 use crate::archive::Archive;
 use crate::broker::Broker;
-use crate::point::{Partition, Topic};
+use crate::point::Topic;
 use crate::progress::Progress;
 use crate::reader::Reader;
+use crate::state::Restorable;
 use crate::topics::Chosen;
 
 /// At most so many records are sent at a time, as the broker syncs each one,
 const BATCH: usize = 500;
 /// and no more than so many bytes, unless one record has more.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// So many partitions are written at a time, each by its own connection and with one file in memory.
+const CONNECTIONS: usize = 6;
 
 /// So long a partition must not grow, to be taken for one that nobody writes into,
 const QUIET: Duration = Duration::from_secs(2);
@@ -74,15 +81,30 @@ pub async fn restore(
     chosen: &Chosen,
     dry_run: bool,
 ) -> Result<Published> {
+    restore_from(
+        broker,
+        &Restorable::of_chosen(archive, point, chosen),
+        chosen,
+        dry_run,
+    )
+    .await
+}
+
+pub(crate) async fn restore_from(
+    broker: &mut Broker,
+    source: &Restorable,
+    chosen: &Chosen,
+    dry_run: bool,
+) -> Result<Published> {
     let existing = broker.topics().await?;
     let (known, new): (Vec<_>, Vec<_>) = chosen
         .topics
         .iter()
         .partition(|(name, _)| existing.contains(name));
     settle(broker, &known).await?;
-    let mut places = look(broker, archive, &known).await?;
+    let mut places = look(broker, source, &known).await?;
     let mut published = Published {
-        point: point.to_owned(),
+        point: source.name.clone(),
         ..Published::default()
     };
     if dry_run {
@@ -115,41 +137,106 @@ pub async fn restore(
             .await?;
     }
     // The released broker gives a topic that was deleted its records back.
-    places.extend(look(broker, archive, &new).await?);
+    places.extend(look(broker, source, &new).await?);
 
-    let total = chosen
-        .topics
-        .values()
-        .flat_map(|(_, topic)| &topic.partitions)
-        .map(|partition| partition.records)
-        .sum();
-    let mut progress = Progress::new("restoring", total);
+    let mut tasks = Vec::new();
     for (name, (saved, topic)) in &chosen.topics {
         if !topic.config.is_empty() && broker.config(name).await?.is_empty() {
             broker.configure(name, &topic.config).await?;
         }
-        let count = published.topics.entry(name.clone()).or_default();
-        for (number, (partition, place)) in
-            (0..).zip(topic.partitions.iter().zip(&places[name.as_str()]))
-        {
-            progress.skip(place.there);
-            let records = archive.records((saved, number), partition, place.there);
-            let next = place.first + place.there;
-            let written = write(broker, (name, number), next, records, |written| {
-                progress.reach(place.there + written);
-            })
-            .await;
-            let written = written.with_context(|| {
-                format!("{name} is restored in part; run the same command again, and it goes on from there")
-            })?;
-            progress.end(partition.records);
-            count.there += place.there;
-            count.written += written.written;
-            count.headers_lost += written.headers_lost;
-        }
+        tasks.extend(
+            (0..)
+                .zip(&places[name.as_str()])
+                .map(|(number, place)| Task {
+                    name,
+                    saved,
+                    number,
+                    place,
+                }),
+        );
     }
-    published.group_offsets = commit(broker, archive, chosen, &places).await?;
+    let mut others = Vec::new();
+    // If the broker allows fewer connections, it only takes longer.
+    while others.len() + 1 < CONNECTIONS.min(tasks.len())
+        && let Ok(other) = broker.another().await
+    {
+        others.push(other);
+    }
+    let mut progress = Progress::new("restoring", chosen.records());
+    let there = tasks.iter().map(|task| task.place.there).sum();
+    progress.skip(there);
+    progress.end(there);
+    let queue = Queue {
+        source,
+        tasks,
+        taken: AtomicUsize::new(0),
+        progress: Mutex::new(progress),
+    };
+    let workers: Vec<_> = others
+        .iter_mut()
+        .chain([&mut *broker])
+        .map(|broker| queue.work(broker))
+        .collect();
+    for (task, written) in try_join_all(workers).await?.into_iter().flatten() {
+        let count = published.topics.entry(task.name.to_owned()).or_default();
+        count.there += task.place.there;
+        count.written += written.written;
+        count.headers_lost += written.headers_lost;
+    }
+    published.group_offsets = commit(broker, source, chosen, &places).await?;
     Ok(published)
+}
+
+/// A partition to write.
+struct Task<'a> {
+    name: &'a str,
+    saved: &'a str,
+    number: u32,
+    place: &'a Place,
+}
+
+/// The partitions that the connections share out among them.
+struct Queue<'a> {
+    source: &'a Restorable,
+    tasks: Vec<Task<'a>>,
+    taken: AtomicUsize,
+    progress: Mutex<Progress>,
+}
+
+impl Queue<'_> {
+    async fn work(&self, broker: &mut Broker) -> Result<Vec<(&Task<'_>, Count)>> {
+        let mut done = Vec::new();
+        while let Some(task) = self.tasks.get(self.taken.fetch_add(1, Ordering::Relaxed)) {
+            let Task {
+                name,
+                saved,
+                number,
+                place,
+            } = *task;
+            let records = self.source.records((saved, number), place.there)?;
+            let progress = |sent| {
+                self.progress
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .end(sent);
+            };
+            let written = write(
+                broker,
+                (name, number),
+                place.first + place.there,
+                records,
+                progress,
+            )
+            .await;
+            let resume = || {
+                format!(
+                    "{name} is restored in part; run the same command again, and it goes on from there"
+                )
+            };
+            done.push((task, written.with_context(resume)?));
+        }
+        Ok(done)
+    }
 }
 
 /// Waits for what a run that was killed has sent: the broker writes a batch record by record, and
@@ -175,7 +262,7 @@ async fn settle(broker: &mut Broker, topics: &[(&String, &(String, Topic))]) -> 
 /// How far each of these topics is.
 async fn look<'a>(
     broker: &mut Broker,
-    archive: &Archive,
+    source: &Restorable,
     topics: &[(&'a String, &'a (String, Topic))],
 ) -> Result<Places<'a>> {
     let mut places = Places::new();
@@ -192,17 +279,9 @@ async fn look<'a>(
             continue;
         }
         let of_topic = places.entry(name.as_str()).or_default();
-        for (number, partition) in (0..).zip(&topic.partitions) {
+        for number in 0..u32::try_from(needed)? {
             let (first, end) = broker.bounds(name, number).await?;
-            match same(
-                broker,
-                archive,
-                (name, number),
-                (first, end),
-                (saved, partition),
-            )
-            .await?
-            {
+            match same(broker, source, (name, number), (first, end), saved).await? {
                 Some(place) => of_topic.push(place),
                 None => refused.push(format!(
                     "partition {number} of the topic {name} holds other records"
@@ -222,10 +301,10 @@ async fn look<'a>(
 /// published after all of them does no harm.
 async fn same(
     broker: &mut Broker,
-    archive: &Archive,
+    source: &Restorable,
     of: (&str, u32),
     (first, end): (u64, u64),
-    (saved, partition): (&str, &Partition),
+    saved: &str,
 ) -> Result<Option<Place>> {
     let mut reader = Reader::new(of, first, end, None);
     let mut page = reader.next(broker).await?.into_iter();
@@ -234,7 +313,7 @@ async fn same(
     let Some(first) = page.as_slice().first().map(|record| record.offset) else {
         return Ok(Some(Place { first: end, there }));
     };
-    let mut blocks = std::pin::pin!(archive.records((saved, of.1), partition, 0));
+    let mut blocks = source.records((saved, of.1), 0)?;
     while let Some(block) = blocks.try_next().await? {
         for record in block {
             if page.len() == 0 {
@@ -270,9 +349,8 @@ async fn write(
             let size = record.value.len() + record.key.as_ref().map_or(0, Bytes::len);
             // The largest record goes alone, as it came: a broker takes 10 MiB at a time.
             if batch.len() == BATCH || !batch.is_empty() && bytes + size > BATCH_BYTES {
-                send(broker, of, &mut next, take(&mut batch)).await?;
+                progress(send(broker, of, &mut next, take(&mut batch)).await?);
                 bytes = 0;
-                progress(count.written);
             }
             count.written += 1;
             count.headers_lost += u64::from(!record.headers.is_empty());
@@ -281,7 +359,7 @@ async fn write(
         }
     }
     if !batch.is_empty() {
-        send(broker, of, &mut next, batch).await?;
+        progress(send(broker, of, &mut next, batch).await?);
     }
     Ok(count)
 }
@@ -291,7 +369,7 @@ async fn send(
     (topic, partition): (&str, u32),
     next: &mut u64,
     batch: Vec<Record>,
-) -> Result<()> {
+) -> Result<u64> {
     let count = batch.len() as u64;
     let first = broker.publish(topic, partition, batch).await?;
     ensure!(
@@ -299,14 +377,14 @@ async fn send(
         "somebody else publishes to partition {partition}: stop that, and restore under another name with --rename"
     );
     *next += count;
-    Ok(())
+    Ok(count)
 }
 
 /// Commits what groups had committed, at the offsets that the same records have now. What a group
 /// has committed since stays.
 async fn commit(
     broker: &mut Broker,
-    archive: &Archive,
+    source: &Restorable,
     chosen: &Chosen,
     places: &Places<'_>,
 ) -> Result<u64> {
@@ -317,11 +395,10 @@ async fn commit(
                 continue;
             };
             for (&number, &offset) in offsets {
-                let Some(partition) = topic.partitions.get(number as usize) else {
-                    continue;
-                };
-                if broker.committed(group, name, number).await?.is_none() {
-                    let before = archive.before((saved, number), partition, offset).await?;
+                if (number as usize) < topic.partitions.len()
+                    && broker.committed(group, name, number).await?.is_none()
+                {
+                    let before = source.before((saved, number), offset).await?;
                     broker
                         .commit(
                             group,

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::Record;
-use crate::broker::Broker;
+use crate::broker::{Broker, is_too_large};
 
 /// So many records are asked for at a time. The broker answers with up to 4096 bytes for each.
 const PAGE: u32 = 1000;
@@ -12,6 +12,8 @@ const PAGE: u32 = 1000;
 const ANY: u32 = 100;
 /// So far behind the last record the next one is looked for step by step.
 const NEAR: u64 = 100;
+/// After so many records that the broker cannot send, the partition counts as unreadable.
+const MOST_SKIPPED: usize = 100;
 
 /// A place in a partition.
 pub struct Reader {
@@ -20,6 +22,8 @@ pub struct Reader {
     at: u64,
     end: u64,
     timestamp: i64,
+    /// Offsets of records that the broker accepted, but that do not fit into an answer.
+    skipped: Vec<u64>,
 }
 
 impl Reader {
@@ -31,15 +35,35 @@ impl Reader {
             at,
             end,
             timestamp: timestamp.unwrap_or(i64::MIN),
+            skipped: Vec::new(),
         }
+    }
+
+    /// A message on the records that were left out, if there are any.
+    pub(crate) fn skipped(&self) -> Option<String> {
+        let Self {
+            topic,
+            partition,
+            skipped,
+            ..
+        } = self;
+        (!skipped.is_empty()).then(|| format!("the records at the offsets {skipped:?} of {topic}/{partition} are too large for the broker to send to any client"))
     }
 
     /// The next records, in their order and each once; none at the end.
     pub async fn next(&mut self, broker: &mut Broker) -> Result<Vec<Record>> {
         while self.at < self.end {
-            let mut page = broker
+            let mut page = match broker
                 .consume(&self.topic, self.partition, self.at, PAGE)
-                .await?;
+                .await
+            {
+                Err(error) if is_too_large(&error) && self.skipped.len() < MOST_SKIPPED => {
+                    self.skipped.push(self.at);
+                    self.at += 1;
+                    continue;
+                }
+                page => page?,
+            };
             if page.is_empty() {
                 self.at = self.beyond(broker).await?;
                 continue;
@@ -108,9 +132,12 @@ impl Reader {
     }
 
     async fn reads_from(&self, broker: &mut Broker, offset: u64) -> Result<bool> {
-        Ok(!broker
+        match broker
             .consume(&self.topic, self.partition, offset, ANY)
-            .await?
-            .is_empty())
+            .await
+        {
+            Err(error) if is_too_large(&error) => Ok(true),
+            page => Ok(!page?.is_empty()),
+        }
     }
 }

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use rivven_fsm::cluster::canary;
 use rivven_fsm::pattern::matches;
+use serde::{Deserialize, Serialize};
 
 use crate::point::{Groups, Point, Topic};
 
 /// A choice of topics, by patterns.
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args, Serialize, Deserialize)]
 pub struct Choice {
     /// Only these topics, separated by commas; `*` stands for any text
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
@@ -28,10 +29,30 @@ impl Choice {
             && !any(&self.exclude)
             && !canary::is_reserved(topic)
     }
+
+    pub(crate) fn is_everything(&self) -> bool {
+        self.topics.is_empty() && self.exclude.is_empty()
+    }
+
+    /// The names that match none of the topics. A pattern with `*` may be meant for future topics, so it
+    /// counts only if nothing matches at all.
+    pub(crate) fn unmatched<'a>(
+        &self,
+        topics: &(impl Iterator<Item = &'a String> + Clone),
+    ) -> Option<String> {
+        let patterns = self.topics.iter().map(String::as_str);
+        let mut unmatched: Vec<_> = patterns
+            .filter(|pattern| !topics.clone().any(|topic| matches(pattern, topic)))
+            .collect();
+        if unmatched.len() < self.topics.len() {
+            unmatched.retain(|pattern| !pattern.contains('*'));
+        }
+        (!unmatched.is_empty()).then(|| unmatched.join(", "))
+    }
 }
 
 /// Topics of a restore point under the names that they get.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Chosen {
     /// By the new name: the saved one, and the topic.
     pub topics: BTreeMap<String, (String, Topic)>,
@@ -39,8 +60,23 @@ pub struct Chosen {
     pub groups: Groups,
 }
 
+impl Chosen {
+    pub(crate) fn records(&self) -> u64 {
+        let partitions = self
+            .topics
+            .values()
+            .flat_map(|(_, topic)| &topic.partitions);
+        partitions.map(|partition| partition.records).sum()
+    }
+}
+
 /// Picks topics from a point and renames some.
 pub fn choose(point: Point, choice: &Choice, rename: &[(String, String)]) -> Result<Chosen> {
+    if let Some(names) = choice.unmatched(&point.topics.keys()) {
+        bail!(
+            "no topic {names} is in this restore point: correct the name, or choose a time before its deletion with --until or --point"
+        );
+    }
     for (from, _) in rename {
         ensure!(
             point.topics.contains_key(from) && choice.has(from),
@@ -54,10 +90,7 @@ pub fn choose(point: Point, choice: &Choice, rename: &[(String, String)]) -> Res
             .map_or(topic, |(_, to)| to)
             .to_owned()
     };
-    let mut chosen = Chosen {
-        topics: BTreeMap::new(),
-        groups: Groups::new(),
-    };
+    let mut chosen = Chosen::default();
     for (name, topic) in point
         .topics
         .into_iter()

@@ -3,12 +3,15 @@
 use std::collections::HashMap;
 
 use anyhow::{Result, ensure};
+use futures::StreamExt;
 use serde::Serialize;
 
-use crate::archive::{Archive, Damaged, path};
+use crate::archive::{Archive, Damaged, intact, path};
 use crate::avro::Blocks;
+use crate::journal::{self, Content};
 use crate::point::{File, Partition, Point};
 use crate::progress::Progress;
+use crate::state::State;
 
 /// What was found.
 #[derive(Debug, Default, Serialize)]
@@ -26,7 +29,8 @@ pub struct Verified {
 }
 
 /// Reads every file of one restore point, or of all, and compares it with what its name and the
-/// points say. A store that does not answer is an error, and no damage.
+/// points say. With all restore points, it reads the journal too. A store that does not answer is an
+/// error, and no damage.
 pub async fn verify(archive: &Archive, point: Option<&str>) -> Result<Verified> {
     let points = match point {
         Some(wanted) => vec![archive.find(Some(wanted)).await?],
@@ -54,10 +58,44 @@ pub async fn verify(archive: &Archive, point: Option<&str>) -> Result<Verified> 
         list.push(name);
     }
     found.files = seen.len();
+    if point.is_none() {
+        found.journal(archive).await?;
+    }
     Ok(found)
 }
 
+/// The number of records in a file of the journal, if all can be read.
+fn count(content: &Content) -> Result<u64> {
+    let mut records = 0;
+    for step in content.steps()? {
+        for extent in step.chunks().filter_map(|chunk| chunk.extent) {
+            records += content.records(extent)?.len() as u64;
+        }
+    }
+    Ok(records)
+}
+
 impl Verified {
+    async fn journal(&mut self, archive: &Archive) -> Result<()> {
+        let entries = journal::list(archive, |_| true).await?;
+        let mut contents = journal::contents(archive, &entries);
+        while let Some(content) = contents.next().await {
+            // A backup may have compacted it since it was listed.
+            let Some(content) = intact(content)? else {
+                continue;
+            };
+            self.files += 1;
+            match count(&content) {
+                Ok(records) => self.records += records,
+                Err(error) => self.damaged.push(format!("{error:#}")),
+            }
+        }
+        let broken = State::newest(archive).await?.broken;
+        self.damaged
+            .extend(broken.filter(|why| !self.damaged.contains(why)));
+        Ok(())
+    }
+
     /// Whether all files of a point are whole, as far as they were seen before.
     async fn look(
         &mut self,

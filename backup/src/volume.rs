@@ -6,20 +6,19 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, IntoInnerError, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use chrono::{DateTime, SecondsFormat, Utc};
-use futures::TryStreamExt;
+use chrono::Utc;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::Record;
 use crate::archive::Archive;
-use crate::avro::put_varint;
-use crate::point::Partition;
 use crate::progress::Progress;
+use crate::segments::{Log, sync};
+use crate::state::Restorable;
 use crate::topics::Chosen;
 
 /// Versions of the broker whose start on a written volume is tested.
@@ -32,10 +31,6 @@ const UNFINISHED: &str = ".restoring";
 const DONE: &str = ".restored";
 /// Every file system has it, on a new volume too.
 const NOT_OURS: &str = "lost+found";
-/// The broker begins a new segment at this size. It deletes old records by whole segments.
-const SEGMENT: u64 = 128 << 20;
-/// The broker's index has an entry for so many bytes.
-const INDEXED: u64 = 4096;
 
 /// What a volume was written from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,37 +53,79 @@ pub async fn restore(
     volume: &Path,
     version: &str,
 ) -> Result<Restored> {
-    ensure!(
-        VERSIONS.contains(&version),
-        "nobody has tested which files a broker {version} starts on; tested: {}. Restore into a running broker instead, with --target HOST:PORT",
-        VERSIONS.join(", ")
-    );
-    let sum = |partitions: &[Partition]| -> u64 {
-        partitions.iter().map(|partition| partition.records).sum()
-    };
-    let restored = Restored {
-        point: point.to_owned(),
-        records: chosen
-            .topics
-            .iter()
-            .map(|(name, (_, topic))| (name.clone(), sum(&topic.partitions)))
-            .collect(),
-        config: chosen
-            .topics
-            .iter()
-            .map(|(name, (_, topic))| (name.clone(), topic.config.clone()))
-            .collect(),
-    };
-    fs::create_dir_all(volume)
-        .with_context(|| format!("{} cannot be created", volume.display()))?;
-    let unfinished = volume.join(UNFINISHED);
-    if note(&volume.join(DONE)).as_ref() == Some(&restored) {
-        // All that a run may have left that was killed at its very end.
-        let _ = fs::remove_dir(&unfinished);
-        return Ok(restored);
+    let source = Restorable::of_chosen(archive, point, chosen);
+    let restored = Restored::new(point, chosen);
+    Volume::open(volume, version)?
+        .write(&source, chosen, &Value::Null, &restored)
+        .await?;
+    Ok(restored)
+}
+
+impl Restored {
+    pub(crate) fn new(point: &str, chosen: &Chosen) -> Self {
+        let topics = || {
+            chosen
+                .topics
+                .iter()
+                .map(|(name, (_, topic))| (name.clone(), topic))
+        };
+        Self {
+            point: point.to_owned(),
+            records: topics()
+                .map(|(name, topic)| {
+                    (
+                        name,
+                        topic
+                            .partitions
+                            .iter()
+                            .map(|partition| partition.records)
+                            .sum(),
+                    )
+                })
+                .collect(),
+            config: topics()
+                .map(|(name, topic)| (name, topic.config.clone()))
+                .collect(),
+        }
     }
-    // One that only had to be moved may be in its place in part.
-    if note(&unfinished.join(DONE)).as_ref() != Some(&restored) {
+}
+
+pub(crate) struct Volume<'a>(&'a Path);
+
+impl<'a> Volume<'a> {
+    pub fn open(volume: &'a Path, version: &str) -> Result<Self> {
+        ensure!(
+            VERSIONS.contains(&version),
+            "nobody has tested which files a broker {version} starts on; tested: {}. Restore into a running broker instead, with --target HOST:PORT",
+            VERSIONS.join(", ")
+        );
+        fs::create_dir_all(volume)
+            .with_context(|| format!("{} cannot be created", volume.display()))?;
+        Ok(Self(volume))
+    }
+
+    /// The result of an earlier run for the same request that had written everything. The archive may have
+    /// grown since.
+    pub fn resume<T: DeserializeOwned>(&self, request: &Value) -> Result<Option<T>> {
+        let note = self.finish_if(|note| note["request"] == *request)?;
+        Ok(note.map(serde_json::from_value).transpose()?)
+    }
+
+    fn finish_if(&self, is_same: impl Fn(&Value) -> bool) -> Result<Option<Value>> {
+        let unfinished = self.0.join(UNFINISHED);
+        if let Some(note) = note(&self.0.join(DONE)).filter(&is_same) {
+            // All that a run may have left that was killed at its very end.
+            let _ = fs::remove_dir(&unfinished);
+            return Ok(Some(note));
+        }
+        // One that only had to be moved may be in its place in part.
+        let note = note(&unfinished.join(DONE)).filter(&is_same);
+        note.map(|note| self.move_into_place().map(|()| note))
+            .transpose()
+    }
+
+    pub fn ensure_empty(&self) -> Result<()> {
+        let volume = self.0;
         let names: Vec<_> = entries(volume)?
             .into_iter()
             .filter(|name| name != UNFINISHED)
@@ -99,13 +136,37 @@ pub async fn restore(
             volume.display(),
             names.join(", ")
         );
+        Ok(())
+    }
+
+    /// Writes the volume, and notes the request and its result there.
+    pub async fn write(
+        &self,
+        source: &Restorable,
+        chosen: &Chosen,
+        request: &Value,
+        result: &impl Serialize,
+    ) -> Result<()> {
+        let (volume, unfinished) = (self.0, self.0.join(UNFINISHED));
+        let mut note = serde_json::to_value(result)?;
+        if self
+            .finish_if(|found| {
+                ["point", "records", "config", "lost"]
+                    .iter()
+                    .all(|field| found[field] == note[field])
+            })?
+            .is_some()
+        {
+            return Ok(());
+        }
+        self.ensure_empty()?;
         match fs::remove_dir_all(&unfinished) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 bail!("{} cannot be emptied: {error}", volume.display())
             }
             _ => fs::create_dir(&unfinished)?,
         }
-        if let Err(error) = write(archive, chosen, &unfinished).await {
+        if let Err(error) = write(source, chosen, &unfinished).await {
             let _ = fs::remove_dir_all(&unfinished);
             let full = |error: &io::Error| error.kind() == ErrorKind::StorageFull;
             let way_out = if error.downcast_ref().is_some_and(full) {
@@ -118,26 +179,30 @@ pub async fn restore(
                 volume.display()
             )));
         }
-        write_file(&unfinished.join(DONE), &serde_json::to_vec(&restored)?)?;
-        sync(&unfinished)?;
+        note["request"] = request.clone();
+        write_file(&unfinished.join(DONE), &serde_json::to_vec(&note)?)?;
+        self.move_into_place()
     }
-    for name in entries(&unfinished)?.iter().filter(|name| *name != DONE) {
-        let to = volume.join(name);
-        ensure!(
-            !to.exists(),
-            "{} is there already: a broker has started too early. Begin again with a new volume",
-            to.display()
-        );
-        fs::rename(unfinished.join(name), to)?;
+
+    fn move_into_place(&self) -> Result<()> {
+        let (volume, unfinished) = (self.0, self.0.join(UNFINISHED));
+        for name in entries(&unfinished)?.iter().filter(|name| *name != DONE) {
+            let to = volume.join(name);
+            ensure!(
+                !to.exists(),
+                "{} is there already: a broker has started too early. Begin again with a new volume",
+                to.display()
+            );
+            fs::rename(unfinished.join(name), to)?;
+        }
+        sync(volume)?;
+        fs::rename(unfinished.join(DONE), volume.join(DONE))?;
+        fs::remove_dir(&unfinished)?;
+        sync(volume)
     }
-    sync(volume)?;
-    fs::rename(unfinished.join(DONE), volume.join(DONE))?;
-    fs::remove_dir(&unfinished)?;
-    sync(volume)?;
-    Ok(restored)
 }
 
-fn note(file: &Path) -> Option<Restored> {
+fn note(file: &Path) -> Option<Value> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
 }
 
@@ -151,34 +216,27 @@ fn entries(folder: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-async fn write(archive: &Archive, chosen: &Chosen, folder: &Path) -> Result<()> {
-    let partitions = || {
-        chosen
-            .topics
-            .iter()
-            .flat_map(|(_, (_, topic))| &topic.partitions)
-    };
-    let mut progress = Progress::new(
-        "restoring",
-        partitions()
-            .map(|partition| partition.end - partition.start)
-            .sum(),
-    );
+async fn write(source: &Restorable, chosen: &Chosen, folder: &Path) -> Result<()> {
+    let mut progress = Progress::new("restoring", chosen.records());
+    let (mut partitions, mut logs) = (Vec::new(), Vec::new());
     for (name, (saved, topic)) in &chosen.topics {
         for (number, partition) in (0..).zip(&topic.partitions) {
-            let mut log = Log::new(
+            let log = Log::new(
                 folder.join(name).join(format!("partition-{number}")),
                 partition.start,
             )?;
-            let mut blocks = std::pin::pin!(archive.records((saved, number), partition, 0));
-            while let Some(block) = blocks.try_next().await? {
-                block.iter().try_for_each(|record| log.add(record))?;
-                progress.reach(log.next - partition.start);
-            }
-            log.end(partition.end)?;
-            progress.end(partition.end - partition.start);
+            partitions.push((saved.as_str(), number));
+            logs.push((log, partition));
         }
         sync(&folder.join(name))?;
+    }
+    let written = source.for_each(&partitions, |index, records| {
+        progress.end(records.len() as u64);
+        logs[index].0.add(records)
+    });
+    written.await?;
+    for (log, partition) in logs {
+        log.end(partition.end, partition.records)?;
     }
     let now = Utc::now().timestamp_millis();
     let topic = |(name, (_, topic)): (&String, &(_, crate::point::Topic))| json!({ "name": name, "num_partitions": topic.partitions.len(), "created_at": now });
@@ -205,151 +263,4 @@ fn write_file(path: &Path, content: &[u8]) -> Result<()> {
     file.write_all(content)?;
     file.sync_all()?;
     sync(folder)
-}
-
-/// What was created or renamed in a folder is then there after a power cut.
-fn sync(folder: &Path) -> Result<()> {
-    Ok(File::open(folder)?.sync_all()?)
-}
-
-/// The segments of a partition.
-struct Log {
-    folder: PathBuf,
-    next: u64,
-    segment: Segment,
-}
-
-/// `[crc32][length][message]` for each record, and an index of offsets and places.
-struct Segment {
-    base: u64,
-    records: BufWriter<File>,
-    index: BufWriter<File>,
-    size: u64,
-    indexed: Option<u64>,
-}
-
-impl Log {
-    fn new(folder: PathBuf, start: u64) -> Result<Self> {
-        fs::create_dir_all(&folder)?;
-        let segment = Segment::new(&folder, start)?;
-        Ok(Self {
-            folder,
-            next: start,
-            segment,
-        })
-    }
-
-    fn add(&mut self, record: &Record) -> Result<()> {
-        self.put(record.offset, &message(record)?)
-    }
-
-    fn put(&mut self, offset: u64, message: &[u8]) -> Result<()> {
-        // The index has 32 bits for an offset.
-        let lowest = offset.saturating_sub(u32::MAX.into());
-        if self.segment.size >= SEGMENT || self.segment.base < lowest {
-            // From the next offset on, whether it has a record or not: the broker never reads
-            // beyond a segment.
-            let next = Segment::new(&self.folder, self.next.max(lowest))?;
-            std::mem::replace(&mut self.segment, next).end()?;
-        }
-        self.next = offset + 1;
-        self.segment.add(offset, message)
-    }
-
-    /// The broker goes on after the last record that it finds, and the next one may need a higher
-    /// offset. So a marker holds the place, as the broker itself writes for transactions. It is
-    /// shown to nobody.
-    fn end(mut self, next: u64) -> Result<()> {
-        if self.next < next {
-            self.put(next - 1, &marker(next - 1))?;
-        }
-        self.segment.end()?;
-        sync(&self.folder)
-    }
-}
-
-impl Segment {
-    fn new(folder: &Path, base: u64) -> Result<Self> {
-        let create = |kind: &str| {
-            File::create(folder.join(format!("{base:020}.{kind}"))).map(BufWriter::new)
-        };
-        Ok(Self {
-            base,
-            records: create("log")?,
-            index: create("index")?,
-            size: 0,
-            indexed: None,
-        })
-    }
-
-    fn add(&mut self, offset: u64, message: &[u8]) -> Result<()> {
-        if self.indexed.is_none_or(|last| self.size - last >= INDEXED) {
-            self.index
-                .write_all(&u32::try_from(offset - self.base)?.to_be_bytes())?;
-            self.index.write_all(&self.size.to_be_bytes())?;
-            self.indexed = Some(self.size);
-        }
-        self.records
-            .write_all(&crc32fast::hash(message).to_be_bytes())?;
-        self.records
-            .write_all(&u32::try_from(message.len())?.to_be_bytes())?;
-        self.records.write_all(message)?;
-        self.size += 8 + message.len() as u64;
-        Ok(())
-    }
-
-    fn end(self) -> Result<()> {
-        for file in [self.records, self.index] {
-            file.into_inner()
-                .map_err(IntoInnerError::into_error)?
-                .sync_all()?;
-        }
-        Ok(())
-    }
-}
-
-/// Offset, key, value, timestamp, headers; then four fields of transactions, all empty.
-fn message(record: &Record) -> Result<Vec<u8>> {
-    let Record {
-        offset,
-        timestamp,
-        key,
-        value,
-        headers,
-    } = record;
-    let time = DateTime::from_timestamp_millis(*timestamp)
-        .with_context(|| format!("no time: {timestamp}"))?;
-    let mut message = Vec::with_capacity(value.len() + 64);
-    put_varint(&mut message, *offset);
-    message.push(key.is_some().into());
-    if let Some(key) = key {
-        put(&mut message, key);
-    }
-    put(&mut message, value);
-    put(
-        &mut message,
-        time.to_rfc3339_opts(SecondsFormat::Millis, true).as_bytes(),
-    );
-    put_varint(&mut message, headers.len() as u64);
-    for (name, value) in headers {
-        put(&mut message, name.as_bytes());
-        put(&mut message, value);
-    }
-    message.extend([0; 4]);
-    Ok(message)
-}
-
-/// The end of a transaction that was committed: no key, no value, no headers, no producer.
-fn marker(offset: u64) -> Vec<u8> {
-    let mut message = Vec::new();
-    put_varint(&mut message, offset);
-    message.extend([0, 0]);
-    put(&mut message, b"1970-01-01T00:00:00Z");
-    message.extend([0, 0, 0, 1, 0, 1]);
-    message
-}
-
-fn put(to: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(to, bytes.len() as u64);
-    to.extend_from_slice(bytes);
 }

@@ -1,0 +1,121 @@
+//! The next file of the journal: the differences between the broker and the saved state.
+
+use anyhow::Result;
+use chrono::Utc;
+
+use crate::archive::Archive;
+use crate::journal::{Body, Change, Entry, Step};
+use crate::live::{Live, LiveTopic};
+use crate::point::Groups;
+use crate::runs;
+use crate::state::State;
+use crate::topics::Choice;
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub step: Step,
+    pub body: Body,
+}
+
+impl Changes {
+    pub fn is_empty(&self) -> bool {
+        self.step.topics.is_empty() && self.step.complete.is_none()
+    }
+
+    /// Describes a topic, once in each step.
+    pub fn add_topic(&mut self, name: &str, topic: &LiveTopic) -> Result<()> {
+        let mut changes = self.step.topics.get(name).into_iter().flatten();
+        if !changes.any(|change| matches!(change, Change::Topic { .. })) {
+            let (partitions, config) = (topic.bounds.len().try_into()?, topic.config.clone());
+            self.step.add(name, Change::Topic { partitions, config });
+        }
+        Ok(())
+    }
+
+    /// Adds topics and partitions that were created or deleted. These are saved without waiting for a
+    /// record, because a rebuild can only skip offsets in partitions that it knows.
+    pub fn add_layout(&mut self, saved: &State, live: &Live, choice: &Choice) -> Result<()> {
+        for name in saved.topics.keys() {
+            if choice.has(name) && !live.topics.contains_key(name) {
+                self.step.add(name, Change::Deleted);
+            }
+        }
+        for (name, topic) in &live.topics {
+            if saved
+                .topics
+                .get(name)
+                .is_none_or(|saved| saved.partitions.len() != topic.bounds.len())
+            {
+                self.add_topic(name, topic)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds changed settings and first offsets.
+    pub fn add_details(&mut self, saved: &State, live: &Live) -> Result<()> {
+        for (name, topic) in &live.topics {
+            if saved
+                .topics
+                .get(name)
+                .is_some_and(|saved| saved.config != topic.config)
+            {
+                self.add_topic(name, topic)?;
+            }
+            for (partition, &(offset, _)) in (0..).zip(&topic.bounds) {
+                if saved
+                    .partition((name, partition))
+                    .map_or(0, |history| history.start)
+                    != offset
+                {
+                    self.step.add(name, Change::Start { partition, offset });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub fn add_groups(&mut self, saved: &Groups, mut live: Groups, choice: &Choice) {
+        for (name, topics) in saved {
+            let group = live.entry(name.clone()).or_default();
+            for (topic, offsets) in topics.iter().filter(|(topic, _)| choice.has(topic)) {
+                if group.entry(topic.clone()).or_default() == offsets {
+                    group.remove(topic);
+                }
+            }
+        }
+        for (name, topics) in live {
+            for (topic, offsets) in topics {
+                self.step.add(
+                    &topic,
+                    Change::Group {
+                        name: name.clone(),
+                        offsets,
+                    },
+                );
+            }
+        }
+    }
+
+    pub fn is_sealed(&self) -> bool {
+        self.step.stamp != 0
+    }
+
+    /// Places the step after the `saved` ones. Only once, so that a repeated upload writes the same file.
+    pub fn seal(&mut self, saved: &State) {
+        if !self.is_sealed() {
+            (self.step.time, self.step.after) = (Utc::now(), saved.applied);
+            // Two writers whose clocks are behind must not choose the same stamp.
+            let next = saved
+                .newest
+                .saturating_add(1 + (runs::random() % 10_000).cast_signed());
+            self.step.stamp = self.step.time.timestamp_micros().max(next);
+        }
+    }
+
+    pub async fn write(&self, archive: &Archive, backup: Option<&str>) -> Result<Entry> {
+        self.body
+            .write(archive, backup, std::slice::from_ref(&self.step), false)
+            .await
+    }
+}

@@ -1,0 +1,159 @@
+//! `list`, `verify`, `prune` and `confirm-loss`.
+
+use std::fmt::Write;
+
+use anyhow::{Result, ensure};
+use chrono::DateTime;
+use serde_json::{Value, json};
+
+use super::args::{Cli, ConfirmArgs, PruneArgs, VerifyArgs};
+use super::output::{Printer, deleted, losses, size};
+use crate::archive::Archive;
+use crate::keep::Pruner;
+use crate::manifest::Manifest;
+use crate::point::{self, Partition, rfc3339};
+use crate::state::State;
+use crate::{journal, loss, verify};
+
+pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
+    let archive = Archive::open(url)?;
+    let mut places = vec![url.to_owned()];
+    if archive.points().await?.is_empty() {
+        places = archive.below().await?;
+    }
+    let mut points = Vec::new();
+    let mut text = format!(
+        "{:<18} {:>7} {:>12} {:>10}  ARCHIVE",
+        "POINT", "TOPICS", "RECORDS", "SIZE"
+    );
+    for place in &places {
+        let archive = Archive::open(place)?;
+        let protected = loss::protected(&archive).await?;
+        for name in archive.points().await? {
+            let Manifest { point, notes, .. } = Manifest::read(&archive, &name).await?;
+            let sum = |of: fn(&Partition) -> u64| -> u64 {
+                point.partitions().map(|(.., p)| of(p)).sum()
+            };
+            let (topics, records, bytes) =
+                (point.topics.len(), sum(|p| p.records), sum(|p| p.bytes));
+            write!(
+                text,
+                "\n{name:<18} {topics:>7} {records:>12} {:>10}  {place}",
+                size(bytes)
+            )?;
+            if let Some(backup) = &notes.backup {
+                write!(text, " ({backup})")?;
+            }
+            points.push(json!({ "point": name, "backup": notes.backup, "topics": topics, "records": records, "bytes": bytes, "archive": place, "protected": protected.contains(&name) }));
+        }
+        if let Some(newest) = points.last_mut().filter(|point| point["archive"] == *place)
+            && let Some((journal, line)) = describe_journal(&archive).await?
+        {
+            newest["continuous"] = journal;
+            text += &line;
+        }
+        text += &losses(&archive, &protected).await?;
+    }
+    if points.is_empty() {
+        text = format!("{url} holds no restore point");
+    }
+    printer.result(&points, &text)
+}
+
+/// The journal as JSON and as a line of text, if there is one.
+async fn describe_journal(archive: &Archive) -> Result<Option<(Value, String)>> {
+    let entries = journal::list(archive, |_| true).await?;
+    if entries.is_empty() {
+        return Ok(None);
+    }
+    let (files, bytes) = (
+        entries.len(),
+        entries.iter().map(|entry| u64::from(entry.bytes)).sum(),
+    );
+    let until = rfc3339(State::newest(archive).await?.until.unwrap_or_default());
+    let line = format!(
+        "\ncontinuous backup: all records until {until}, {files} files, {}",
+        size(bytes)
+    );
+    Ok(Some((
+        json!({ "until": until, "files": files, "bytes": bytes }),
+        line,
+    )))
+}
+
+pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
+    let found = verify::verify(&Archive::open(&args.source.url)?, args.point.as_deref()).await?;
+    let mut text = format!(
+        "{} restore points, {} files, {} records",
+        found.whole.len() + found.broken.len(),
+        found.files,
+        found.records
+    );
+    let sound = found.damaged.is_empty();
+    if sound {
+        text += ": all as they were written";
+    }
+    for damaged in &found.damaged {
+        write!(text, "\nDAMAGED: {damaged}")?;
+    }
+    if !sound {
+        let or_none = |names: &[String]| match names {
+            [] => "none".to_owned(),
+            names => names.join(", "),
+        };
+        write!(
+            text,
+            "\nrestore points that are whole: {}",
+            or_none(&found.whole)
+        )?;
+        write!(
+            text,
+            "\nrestore points that are not: {}",
+            or_none(&found.broken)
+        )?;
+    }
+    printer.result(&found, &text)?;
+    ensure!(sound, found.damaged.join("; "));
+    printer.brief(&json!({ "files": found.files, "records": found.records }))
+}
+
+pub(super) async fn prune(cli: &Cli, args: &PruneArgs, printer: &Printer) -> Result<()> {
+    let archive = &Archive::open(&args.source.url)?;
+    cli.identity.check(archive).await?;
+    let backup = cli.identity.backup_name.as_deref();
+    let pruned = Pruner {
+        archive,
+        keep: args.keep,
+        backup,
+        is_scheduled: false,
+    }
+    .prune()
+    .await?;
+    let mut text = deleted(&pruned) + &losses(archive, &loss::protected(archive).await?).await?;
+    let mut others = std::collections::BTreeSet::new();
+    for name in &pruned.kept {
+        others.extend(
+            Manifest::read_intact(archive, name)
+                .await?
+                .and_then(|manifest| manifest.notes.backup),
+        );
+    }
+    for other in others.iter().filter(|other| Some(other.as_str()) != backup) {
+        write!(
+            text,
+            "\nthe restore points of {other} are pruned only with --backup-name {other}"
+        )?;
+    }
+    printer.result(&pruned, &text)
+}
+
+pub(super) async fn confirm(args: &ConfirmArgs, printer: &Printer) -> Result<()> {
+    let archive = Archive::open(&args.source.url)?;
+    // Only the exact time: a mistyped one must not confirm another loss.
+    let name = DateTime::parse_from_rfc3339(&args.point)
+        .map_or(args.point.clone(), |time| point::name(time.into()));
+    let point = archive.find(Some(&name)).await?;
+    loss::confirm(&archive, &point).await?;
+    let text = format!("restore point {point} now expires like any other");
+    printer.result(&json!({ "confirmed": point }), &text)
+}

@@ -1,0 +1,71 @@
+//! Prints results.
+
+use std::fmt::{Display, Write as _};
+use std::io::Write;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+
+use super::args::Format;
+use crate::archive::Archive;
+use crate::keep::Pruned;
+use crate::loss;
+
+pub(super) struct Printer {
+    pub format: Format,
+    pub file: Option<PathBuf>,
+}
+
+impl Printer {
+    pub fn result(&self, result: &impl Serialize, text: &str) -> Result<()> {
+        let json = serde_json::to_string(result)?;
+        let line = if self.format == Format::Json {
+            &json
+        } else {
+            text
+        };
+        Ok(writeln!(std::io::stdout(), "{line}")?)
+    }
+
+    /// Writes the file of `--result`: in a pod, the termination message.
+    pub fn brief(&self, line: &impl Display) -> Result<()> {
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
+        std::fs::write(file, line.to_string())
+            .with_context(|| format!("{} cannot be written", file.display()))
+    }
+}
+
+/// One line for each protected restore point.
+pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<String> {
+    let mut text = String::new();
+    for point in protected {
+        let cause = loss::cause(archive, point).await?;
+        write!(
+            text,
+            "\nPROTECTED: the broker has lost records of restore point {point}; restore them with `--point {point}`, or let it expire with `rivven-backup confirm-loss --source URL --point {point}` ({cause})"
+        )?;
+    }
+    Ok(text)
+}
+
+pub(super) fn deleted(pruned: &Pruned) -> String {
+    format!(
+        "{} restore points kept, {} deleted, {} freed",
+        pruned.kept.len(),
+        pruned.deleted.len(),
+        size(pruned.bytes)
+    )
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    let unit = [("GiB", 30), ("MiB", 20), ("KiB", 10)]
+        .into_iter()
+        .find(|(_, bits)| bytes >> bits >= 10);
+    unit.map_or_else(
+        || format!("{bytes} B"),
+        |(unit, bits)| format!("{} {unit}", bytes >> bits),
+    )
+}

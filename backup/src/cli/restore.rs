@@ -1,0 +1,191 @@
+//! `restore` and `compare`.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::args::{Cli, CompareArgs, RestoreArgs};
+use super::output::Printer;
+use crate::archive::Archive;
+use crate::broker::Broker;
+use crate::point::rfc3339;
+use crate::rebuild::{self, Lost};
+use crate::state::{Moment, Restorable};
+use crate::tls::Tls;
+use crate::topics::{Chosen, choose};
+use crate::volume::{Restored, Volume};
+use crate::{compare, loss, publish};
+
+/// How long `compare` waits for a broker that is starting.
+const STARTUP: Duration = Duration::from_secs(30);
+
+pub(super) async fn restore(cli: &Cli, args: &RestoreArgs, printer: &Printer) -> Result<()> {
+    let run = Run {
+        cli,
+        args,
+        printer,
+        archive: Archive::open(&args.source.url)?,
+    };
+    let target = args.destination.target.as_deref();
+    // Rivven's documentation gives a folder as the target.
+    let folder = target.filter(|target| target.contains('/')).map(Path::new);
+    match folder.or(args.destination.volume.as_deref()) {
+        Some(folder) if args.rebuild => run.rebuild(folder).await,
+        Some(folder) => run.write_volume(folder).await,
+        None => run.publish(target.context("--volume or --target")?).await,
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Written {
+    #[serde(flatten)]
+    restored: Restored,
+    until: String,
+}
+
+struct Run<'a> {
+    cli: &'a Cli,
+    args: &'a RestoreArgs,
+    printer: &'a Printer,
+    archive: Archive,
+}
+
+impl Run<'_> {
+    fn moment(&self) -> Option<Moment<'_>> {
+        self.args
+            .until
+            .map(Moment::Until)
+            .or(self.args.point.as_deref().map(Moment::Point))
+    }
+
+    async fn load(&self, default: Moment<'_>) -> Result<(Restorable, Chosen)> {
+        let source = Restorable::load(&self.archive, self.moment().unwrap_or(default)).await?;
+        if self.moment().is_none()
+            && let Some(before) = loss::protected(&self.archive).await?.last()
+        {
+            let cause = loss::cause(&self.archive, before).await?;
+            eprintln!(
+                "warning: the broker lost records before the newest saved state; `--point {before}` has them ({cause})"
+            );
+        }
+        let chosen = choose(source.outline(), &self.args.choice, &self.args.rename)?;
+        Ok((source, chosen))
+    }
+
+    async fn write_volume(&self, folder: &Path) -> Result<()> {
+        let args = self.args;
+        ensure!(
+            !args.dry_run,
+            "--dry-run is for a running broker: a volume is written only if it is empty"
+        );
+        let volume = Volume::open(folder, &args.broker_version)?;
+        let request = json!({ "source": args.source.url, "moment": self.moment(), "choice": args.choice, "rename": args.rename });
+        let written = if let Some(written) = volume.resume(&request)? {
+            written
+        } else {
+            let (source, chosen) = self.load(Moment::Newest).await?;
+            let written = Written {
+                restored: Restored::new(&source.name, &chosen),
+                until: rfc3339(source.state.until.unwrap_or_default()),
+            };
+            volume.write(&source, &chosen, &request, &written).await?;
+            written
+        };
+        let Written { restored, until } = &written;
+        let (name, records) = (&restored.point, restored.records.values().sum::<u64>());
+        let mut text = format!(
+            "{} holds {records} records of {name}; the broker can start\nit has all records until {until}",
+            folder.display()
+        );
+        for (topic, config) in restored
+            .config
+            .iter()
+            .filter(|(_, config)| !config.is_empty())
+        {
+            write!(
+                text,
+                "\nset again, unless a RivvenTopic does: {topic} {}",
+                json!(config)
+            )?;
+        }
+        self.printer.result(&written, &text)?;
+        self.printer
+            .brief(&json!({ "point": name, "records": records, "until": until }))
+    }
+
+    async fn rebuild(&self, folder: &Path) -> Result<()> {
+        let (moment, volume) = (
+            self.moment().unwrap_or(Moment::Newest),
+            (folder, self.args.broker_version.as_str()),
+        );
+        let rebuilt = rebuild::rebuild(
+            &self.archive,
+            &self.cli.identity,
+            moment,
+            &self.args.choice,
+            volume,
+        )
+        .await?;
+        let mut text = format!(
+            "{} holds {} records, all until {}; the broker can start",
+            folder.display(),
+            rebuilt.records,
+            rebuilt.until
+        );
+        for Lost {
+            topic,
+            partition,
+            from,
+            to,
+        } in &rebuilt.lost
+        {
+            write!(
+                text,
+                "\n{topic}/{partition}: records from offset {from} on may be lost; new ones begin at {to}"
+            )?;
+        }
+        self.printer.result(&rebuilt, &text)?;
+        self.printer.brief(&rebuilt.brief())
+    }
+
+    async fn publish(&self, address: &str) -> Result<()> {
+        let Self { args, printer, .. } = self;
+        let (source, chosen) = self.load(Moment::NewestWithExpired).await?;
+        let mut broker = Broker::connect_with(address, &self.cli.tls).await?;
+        let published = publish::restore_from(&mut broker, &source, &chosen, args.dry_run).await?;
+        let will = if args.dry_run { "would be" } else { "were" };
+        let mut text = String::new();
+        for (topic, count) in &published.topics {
+            writeln!(
+                text,
+                "{topic}: {} records {will} written, {} were there",
+                count.written, count.there
+            )?;
+        }
+        text += "Timestamps are new, and headers are lost: the broker's protocol cannot carry them";
+        printer.result(&published, &text)?;
+        let sum = |of: fn(&publish::Count) -> u64| published.topics.values().map(of).sum::<u64>();
+        let brief = json!({
+            "written": sum(|count| count.written),
+            "there": sum(|count| count.there),
+            "headersLost": sum(|count| count.headers_lost),
+        });
+        printer.brief(&brief)
+    }
+}
+
+pub(super) async fn compare(cli: &Cli, args: &CompareArgs, printer: &Printer) -> Result<()> {
+    let mut restored = Broker::connect_within(&args.restored, &Tls::default(), STARTUP).await?;
+    let mut live = Broker::connect_within(&args.broker, &cli.tls, STARTUP).await?;
+    let compared = compare::compare(&mut live, &mut restored, &args.choice, args.until).await?;
+    let text = format!(
+        "{} records in {} topics are equal; the live broker has {} newer ones",
+        compared.records, compared.topics, compared.newer
+    );
+    printer.result(&compared, &text)?;
+    printer.brief(&json!(compared))
+}

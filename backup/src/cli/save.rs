@@ -1,0 +1,121 @@
+//! `create` and `follow`.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use futures::FutureExt;
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use super::args::{Cli, CreateArgs, FollowArgs};
+use super::output::{Printer, deleted, losses, size};
+use crate::archive::Archive;
+use crate::broker::Broker;
+use crate::compact::compact;
+use crate::create::{self, Options, Outcome};
+use crate::follow::{self, Follower, Settings, Status};
+use crate::keep::Pruner;
+use crate::{failure, loss, progress};
+
+/// How many protected restore points go into the termination message, which takes 4 KiB.
+const MOST_REPORTED: usize = 20;
+
+pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> Result<()> {
+    let (archive, keep) = (&Archive::open(&args.save.output)?, args.keep);
+    let mut broker = Broker::connect_with(&args.save.broker, &cli.tls).await?;
+    let options = Options {
+        identity: Some(&cli.identity),
+        keep,
+        ..Options::new(&args.save.choice, args.compress)
+    };
+    let Outcome {
+        mut created,
+        incomplete,
+    } = create::run(&mut broker, archive, &options).await?;
+    drop(broker);
+    let mut text = format!(
+        "restore point {}: {} records, {} of them new, in {}",
+        created.point,
+        created.records,
+        created.new_records,
+        size(created.bytes)
+    );
+    for (topic, missing) in &created.missing {
+        write!(
+            text,
+            "\n{topic}: {missing} offsets have no record on the broker (compacted, transactions, or lost there)"
+        )?;
+    }
+    for error in &created.errors {
+        write!(text, "\nNOT SAVED: {error}")?;
+    }
+    if !created.errors.is_empty() {
+        printer.result(&created, &text)?;
+        bail!(
+            "{}; the rest is in restore point {}, and nothing was pruned",
+            created.errors.join("; "),
+            created.point
+        );
+    }
+    loss::confirm_all(archive, &args.save.confirm_loss).await?;
+    let mut warnings = Vec::new();
+    if !incomplete.is_empty() {
+        warnings.push(("incomplete", "INCOMPLETE", failure::one_line(&incomplete)));
+    }
+    let backup = cli.identity.backup_name.as_deref();
+    let pruned = if keep.is_given() {
+        let pruner = Pruner {
+            archive,
+            keep,
+            backup,
+            is_scheduled: true,
+        };
+        pruner.prune().await.map(Some)
+    } else {
+        compact(archive, backup).await.map(|()| None)
+    };
+    match pruned {
+        Ok(pruned) => created.pruned = pruned,
+        Err(error) => warnings.push(("notPruned", "NOT PRUNED", failure::describe(&error))),
+    }
+    if let Some(pruned) = &created.pruned {
+        write!(text, "\n{}", deleted(pruned))?;
+    }
+    let (mut result, mut brief) = (json!(created), created.brief().parse::<Value>()?);
+    for (field, label, message) in warnings {
+        write!(text, "\n{label}: {message}")?;
+        (result[field], brief[field]) = (json!(message), json!(message));
+    }
+    let protected = loss::protected(archive).await?;
+    if !protected.is_empty() {
+        result["protected"] = json!(protected);
+        brief["protected"] = json!(protected[protected.len().saturating_sub(MOST_REPORTED)..]);
+    }
+    printer.result(&result, &(text + &losses(archive, &protected).await?))?;
+    printer.brief(&brief)
+}
+
+pub(super) async fn follow(cli: &Cli, args: &FollowArgs) -> Result<()> {
+    let mut stop = signal(SignalKind::terminate())?;
+    let (status, reported) = watch::channel(Status::new());
+    if let Some(port) = cli.progress_port {
+        progress::serve(port, move || reported.borrow().json().to_string()).await;
+    }
+    let settings = Settings {
+        broker: args.save.broker.clone(),
+        tls: cli.tls.clone(),
+        url: args.save.output.clone(),
+        choice: args.save.choice.clone(),
+        identity: cli.identity.clone(),
+        confirm_loss: args.save.confirm_loss.clone(),
+    };
+    let interval = Duration::from_secs(args.interval_seconds.into());
+    Box::pin(follow::follow(
+        Follower::new(settings, status),
+        interval,
+        stop.recv().map(drop),
+    ))
+    .await
+}

@@ -1,0 +1,49 @@
+//! How failures are reported: one line and an exit code.
+
+use std::fmt;
+
+/// The termination message of a container takes 4 KiB, and a result may hold two such lines.
+const LONGEST: usize = 1200;
+
+/// A failure that only a person can resolve. Each kind has its own exit code.
+#[derive(Debug)]
+pub(crate) enum Blocked {
+    OtherCluster(String),
+    UnconfirmedLoss(String),
+}
+
+impl fmt::Display for Blocked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::OtherCluster(message) | Self::UnconfirmedLoss(message)) = self;
+        f.write_str(message)
+    }
+}
+
+impl std::error::Error for Blocked {}
+
+pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
+    match error.downcast_ref() {
+        Some(Blocked::OtherCluster(_)) => 3,
+        Some(Blocked::UnconfirmedLoss(_)) => 4,
+        None => 1,
+    }
+}
+
+/// The root cause comes first, because a status shows only the beginning of a long message.
+pub(crate) fn describe(error: &anyhow::Error) -> String {
+    let causes: Vec<_> = error.chain().rev().map(ToString::to_string).collect();
+    one_line(&causes)
+}
+
+pub(crate) fn one_line(parts: &[String]) -> String {
+    let mut line = parts
+        .join("; ")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    if line.len() > LONGEST {
+        line.truncate(line.floor_char_boundary(LONGEST));
+        line.push('…');
+    }
+    line
+}

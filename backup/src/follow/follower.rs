@@ -1,0 +1,317 @@
+//! One round of the follower.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use chrono::Utc;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::status::{Status, report};
+use crate::archive::Archive;
+use crate::broker::{Broker, Refused};
+use crate::changes::Changes;
+use crate::create::{self, Options};
+use crate::journal::{self, Change};
+use crate::live::{self, Live, LiveTopic};
+use crate::owner::Identity;
+use crate::reader::Reader;
+use crate::state::{History, State};
+use crate::tls::Tls;
+use crate::topics::Choice;
+use crate::{failure, loss};
+
+/// The archive is checked once in so many rounds, because stores charge for requests.
+const ROUNDS_PER_CHECK: u32 = 6;
+/// Each group takes a request, so very many are not read in every round.
+const GROUPS_PER_SECOND: u64 = 100;
+
+pub(crate) struct Settings {
+    pub broker: String,
+    pub tls: Tls,
+    pub url: String,
+    pub choice: Choice,
+    pub identity: Identity,
+    pub confirm_loss: Vec<String>,
+}
+
+pub(crate) struct Follower {
+    settings: Settings,
+    status: watch::Sender<Status>,
+    archive: Option<Archive>,
+    /// Dropped after any failure. As long as a connection stays open, the broker is the same.
+    broker: Option<Broker>,
+    saved: State,
+    /// The restore points at the time when `saved` was loaded.
+    points: Vec<String>,
+    /// Whether the broker on this connection was compared with `saved`.
+    is_compared: bool,
+    changes: Changes,
+    /// The last step that was written did not complete a round.
+    is_unfinished: bool,
+    rounds: u32,
+    groups_due: Instant,
+    /// What the current round could not save.
+    problems: Vec<String>,
+}
+
+impl Follower {
+    pub fn new(settings: Settings, status: watch::Sender<Status>) -> Self {
+        Self {
+            settings,
+            status,
+            archive: None,
+            broker: None,
+            saved: State::default(),
+            points: Vec::new(),
+            is_compared: false,
+            changes: Changes::default(),
+            is_unfinished: false,
+            rounds: 0,
+            groups_due: Instant::now(),
+            problems: Vec::new(),
+        }
+    }
+
+    /// Saves what is new, reports the outcome, and says whether it has caught up.
+    pub(super) async fn round(&mut self) -> bool {
+        let began = Instant::now();
+        self.problems.clear();
+        let outcome = self.try_round().await;
+        let caught_up = matches!(outcome, Ok(true));
+        if let Err(error) = outcome {
+            self.problems.insert(0, failure::describe(&error));
+        }
+        let error = (!self.problems.is_empty()).then(|| failure::one_line(&self.problems));
+        self.status.send_modify(|status| {
+            if caught_up {
+                status.recoverable_until = self.saved.until;
+                status.caught_up = began;
+            }
+            report("error", &mut status.error, error);
+        });
+        caught_up
+    }
+
+    async fn try_round(&mut self) -> Result<bool> {
+        // First, and without the broker: this may be the only copy of these records.
+        self.upload().await?;
+        let archive = self.archive()?;
+        let mut broker = self.broker.take();
+        if let Some(open) = &mut broker
+            && open.ping().await.is_err()
+        {
+            broker = None;
+        }
+        self.rounds = (self.rounds + 1) % ROUNDS_PER_CHECK;
+        if broker.is_none() || self.rounds == 0 {
+            self.check(&archive).await?;
+        }
+        let mut broker = match broker {
+            Some(broker) => broker,
+            None => self.connect(&archive).await?,
+        };
+        let read = self.read(&archive, &mut broker).await;
+        // Also if the broker has failed, but not twice if the store has.
+        if !self.changes.is_sealed() {
+            self.upload().await?;
+        }
+        self.broker = read.is_ok().then_some(broker);
+        read
+    }
+
+    fn archive(&mut self) -> Result<Archive> {
+        let archive = self
+            .archive
+            .take()
+            .map_or_else(|| Archive::open(&self.settings.url), Ok)?;
+        Ok(self.archive.insert(archive).clone())
+    }
+
+    /// Looks for a new owner, new restore points, and confirmed losses.
+    async fn check(&mut self, archive: &Archive) -> Result<()> {
+        self.settings.identity.claim(archive).await?;
+        if archive.points().await? != self.points {
+            self.load(archive).await?;
+        }
+        self.report_loss(archive).await
+    }
+
+    async fn report_loss(&self, archive: &Archive) -> Result<()> {
+        loss::confirm_all(archive, &self.settings.confirm_loss).await?;
+        let loss = loss::unconfirmed(archive).await?;
+        self.status
+            .send_modify(|status| report("diverged", &mut status.diverged, loss));
+        Ok(())
+    }
+
+    async fn load(&mut self, archive: &Archive) -> Result<()> {
+        let points = archive.points().await?;
+        self.saved = State::newest(archive).await?;
+        (self.points, self.is_compared) = (points, false);
+        if let Some(why) = &self.saved.broken {
+            eprintln!("warning: {why}; what the broker still has is saved again");
+            self.is_unfinished = true;
+        }
+        Ok(())
+    }
+
+    async fn connect(&mut self, archive: &Archive) -> Result<Broker> {
+        self.is_compared = false;
+        let broker = Broker::connect_with(&self.settings.broker, &self.settings.tls).await?;
+        // A rebuild may have added to the journal while the broker was away.
+        if !journal::list(archive, |entry| entry.last > self.saved.newest)
+            .await?
+            .is_empty()
+        {
+            self.load(archive).await?;
+        }
+        Ok(broker.without_retries())
+    }
+
+    /// Says whether everything was read.
+    async fn read(&mut self, archive: &Archive, broker: &mut Broker) -> Result<bool> {
+        if self.saved.bases.is_empty() {
+            let options = Options {
+                identity: Some(&self.settings.identity),
+                ..Options::new(&self.settings.choice, 1)
+            };
+            create::run(broker, archive, &options).await?;
+            self.load(archive).await?;
+        }
+        let began = Utc::now();
+        let live = self.compare(archive, broker).await?;
+        self.changes
+            .add_layout(&self.saved, &live, &self.settings.choice)?;
+        let mut is_complete = true;
+        for (name, topic) in &live.topics {
+            for number in 0..topic.bounds.len().try_into()? {
+                let read = self.read_partition(broker, (name, number), topic).await;
+                match read.with_context(|| format!("{name}/{number} is not saved")) {
+                    Err(error) if error.is::<Refused>() => {
+                        self.problems.push(failure::describe(&error));
+                        is_complete = false;
+                    }
+                    read => read?,
+                }
+            }
+        }
+        let choice = &self.settings.choice;
+        self.problems.extend(live.unmatched(choice));
+        if !self.changes.is_empty() || self.is_unfinished && is_complete {
+            self.changes.step.complete = is_complete.then_some(began);
+            self.changes.add_details(&self.saved, &live)?;
+            if self.groups_due <= Instant::now() {
+                let groups =
+                    live::groups(broker, choice, &self.saved.groups, &mut self.problems).await?;
+                self.groups_due =
+                    Instant::now() + Duration::from_secs(groups.len() as u64 / GROUPS_PER_SECOND);
+                self.changes.add_groups(&self.saved.groups, groups, choice);
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Reads the bounds, and begins a new epoch in the partitions whose records the broker has lost.
+    async fn compare(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Live> {
+        let live = Live::read(broker, &self.settings.choice).await?;
+        let has_shrunk = self.saved.partitions().any(|(of, history)| {
+            live.topics.contains_key(of.0) && live.bounds(of).unwrap_or_default().1 < history.next()
+        });
+        if self.is_compared && !has_shrunk || self.losses(broker, &live).await?.is_empty() {
+            self.is_compared = true;
+            return Ok(live);
+        }
+        // Another run may have dealt with it already.
+        self.load(archive).await?;
+        let live = Live::read(broker, &self.settings.choice).await?;
+        let losses = self.losses(broker, &live).await?;
+        loss::check_cluster(
+            archive,
+            &self.settings.identity,
+            broker,
+            &self.saved,
+            &losses,
+        )
+        .await?;
+        loss::protect(archive, &self.saved, &losses).await?;
+        self.report_loss(archive).await?;
+        for loss in losses {
+            self.changes.step.add(
+                &loss.topic,
+                Change::Reset {
+                    partition: loss.partition,
+                    last: loss.last,
+                },
+            );
+        }
+        self.upload().await?;
+        Ok(live)
+    }
+
+    async fn losses(&self, broker: &mut Broker, live: &Live) -> Result<Vec<loss::Loss>> {
+        let mut losses = loss::find(broker, &self.saved, live).await?;
+        losses.retain(|loss| self.settings.choice.has(&loss.topic));
+        Ok(losses)
+    }
+
+    async fn read_partition(
+        &mut self,
+        broker: &mut Broker,
+        of: (&str, u32),
+        topic: &LiveTopic,
+    ) -> Result<()> {
+        let (start, end) = topic.bounds[of.1 as usize];
+        let history = self.saved.partition(of);
+        let mut behind = history.map_or((None, 0), |history| (history.last, history.end));
+        let from = history
+            .map_or(0, |history| resume_at(history, end))
+            .max(start);
+        let mut reader = Reader::new(of, from, end, behind.0.map(|last| last.timestamp));
+        loop {
+            if self.changes.body.is_full() {
+                self.upload().await?;
+            }
+            let page = reader.next(broker).await?;
+            if page.is_empty() {
+                self.problems.extend(reader.skipped());
+                return Ok(());
+            }
+            let chunk = self.changes.body.add(of.1, behind, page)?;
+            behind = (Some(chunk.last), chunk.last.next());
+            self.changes.add_topic(of.0, topic)?;
+            self.changes.step.add(of.0, Change::Records(chunk));
+        }
+    }
+
+    /// Writes what was read and is not saved yet.
+    pub(super) async fn upload(&mut self) -> Result<()> {
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        self.changes.seal(&self.saved);
+        let (archive, identity) = (self.archive()?, &self.settings.identity);
+        // After a hand-over, these records would be taken for those of the new owner.
+        identity.claim(&archive).await?;
+        self.is_unfinished = self.changes.step.complete.is_none();
+        let entry = self
+            .changes
+            .write(&archive, identity.backup_name.as_deref())
+            .await?;
+        self.saved
+            .apply(&archive, (&entry, None), &self.changes.step)
+            .await?;
+        self.changes = Changes::default();
+        Ok(())
+    }
+}
+
+/// The first offset that may hold a record that is not saved.
+fn resume_at(history: &History, live_end: u64) -> u64 {
+    if live_end < history.end {
+        // The broker does not run on the volume that a rebuild left a gap in.
+        return history.next();
+    }
+    // A broker counts an offset before it writes the record, and gives it out again if that fails.
+    history.next().max(history.end.saturating_sub(1))
+}

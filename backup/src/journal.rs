@@ -1,0 +1,430 @@
+//! The files of the follower: what changed on the broker between restore points.
+//!
+//! A file is a header, which is a deflated JSON array of [`Step`]s, and then the Avro blocks that the
+//! steps refer to. Its name has the hash of the header, and the header a checksum of each block.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+
+use anyhow::Result;
+use bytes::Bytes;
+use chrono::{DateTime, Utc};
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use object_store::PutPayload;
+use serde::{Deserialize, Serialize};
+
+use crate::Record;
+use crate::archive::{Archive, LARGEST_FILE, detached, intact, sha256};
+use crate::avro::{self, Blocks};
+use crate::point::RecordId;
+
+const JOURNAL: &str = "journal";
+/// The folder of a follower without a name. No backup can be called so.
+const UNNAMED: &str = "_";
+/// A file is ended when its records have this size.
+const FULL: u32 = 4 << 20;
+/// A file up to this size is always fetched whole.
+const SMALL: u32 = 64 << 10;
+/// At most so many requests are under way at a time,
+const MOST_AHEAD: u32 = 32;
+/// for about so many bytes.
+const BYTES_AHEAD: u32 = 16 << 20;
+
+/// Identifies and orders steps: microseconds since 1970, but growing also if the clock is set back.
+pub(crate) type Stamp = i64;
+
+/// What one round of the follower found, or a part of it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub stamp: Stamp,
+    /// The step that this one builds on. It reveals a missing file.
+    pub after: Stamp,
+    /// The changes had happened by this time.
+    pub time: DateTime<Utc>,
+    /// With this step, all records that were acknowledged before this time are saved.
+    pub complete: Option<DateTime<Utc>>,
+    pub topics: BTreeMap<String, Vec<Change>>,
+}
+
+impl Step {
+    pub fn add(&mut self, topic: &str, change: Change) {
+        self.topics
+            .entry(topic.to_owned())
+            .or_default()
+            .push(change);
+    }
+
+    pub fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.topics.values().flatten().filter_map(Change::chunk)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Change {
+    /// The topic exists. It comes before the records in every step.
+    Topic {
+        partitions: u32,
+        config: BTreeMap<String, String>,
+    },
+    Deleted,
+    /// The first offset that the broker has.
+    Start {
+        partition: u32,
+        offset: u64,
+    },
+    /// The broker has lost the history that ended with `last`. A new epoch begins.
+    Reset {
+        partition: u32,
+        last: RecordId,
+    },
+    /// A rebuild skipped the offsets before `to`.
+    Gap {
+        partition: u32,
+        to: u64,
+    },
+    Records(Chunk),
+    /// Without offsets, the group has left the topic.
+    Group {
+        name: String,
+        offsets: BTreeMap<u32, u64>,
+    },
+}
+
+impl Change {
+    pub fn chunk(&self) -> Option<&Chunk> {
+        match self {
+            Self::Records(chunk) => Some(chunk),
+            _ => None,
+        }
+    }
+}
+
+/// All records that a partition had from the offset `from` up to `last`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub partition: u32,
+    pub from: u64,
+    /// The record before them.
+    pub previous: Option<RecordId>,
+    pub first: RecordId,
+    pub last: RecordId,
+    /// The highest timestamp.
+    pub newest: i64,
+    pub records: u32,
+    /// `None` after compaction, if the next restore point has the records.
+    pub extent: Option<Extent>,
+}
+
+/// Where blocks are, counted from the end of the header.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Extent {
+    at: u32,
+    length: u32,
+    crc32: u32,
+}
+
+/// A file of the journal, as a listing shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub backup: Option<String>,
+    pub first: Stamp,
+    pub last: Stamp,
+    pub compacted: bool,
+    pub bytes: u32,
+    header: u32,
+    hash: u128,
+}
+
+impl Entry {
+    pub fn path(&self) -> String {
+        let Self {
+            first,
+            last,
+            header,
+            hash,
+            ..
+        } = self;
+        let backup = self.backup.as_deref().unwrap_or(UNNAMED);
+        let kind = if self.compacted { "compacted" } else { "step" };
+        format!("{JOURNAL}/{backup}/{first}-{last}-{header}-{hash:032x}.{kind}")
+    }
+
+    /// `None`: no backup wrote this file.
+    fn parse(below: &str, bytes: u64) -> Option<Self> {
+        let (backup, name) = below.split_once('/')?;
+        let [first, last, header, hash, kind] = name.split(['-', '.']).collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let entry = Self {
+            backup: (backup != UNNAMED).then(|| backup.to_owned()),
+            first: first.parse().ok()?,
+            last: last.parse().ok()?,
+            compacted: kind == "compacted",
+            bytes: bytes.min(LARGEST_FILE).try_into().ok()?,
+            header: header.parse().ok()?,
+            hash: u128::from_str_radix(hash, 16).ok()?,
+        };
+        (entry.path() == format!("{JOURNAL}/{below}")).then_some(entry)
+    }
+
+    pub fn has_records(&self) -> bool {
+        self.bytes > self.header
+    }
+
+    /// Fetches at least these bytes, as far as the file has them.
+    fn fetch(
+        &self,
+        archive: &Archive,
+        from: u32,
+        length: u32,
+    ) -> impl Future<Output = Result<Content>> + use<> {
+        let (archive, entry) = (archive.clone(), self.clone());
+        detached(async move {
+            let to = from.saturating_add(length);
+            let is_whole = entry.bytes <= SMALL || length == entry.bytes || to > entry.bytes;
+            let range = (!is_whole).then(|| from.into()..to.into());
+            let bytes = archive.get_range(&entry.path(), range).await?;
+            Ok(Content {
+                archive,
+                entry,
+                from: if is_whole { 0 } else { from },
+                bytes,
+            })
+        })
+    }
+
+    pub async fn records(&self, archive: &Archive, extent: Extent) -> Result<Vec<Record>> {
+        self.fetch(
+            archive,
+            self.header.saturating_add(extent.at),
+            extent.length,
+        )
+        .await?
+        .records(extent)
+    }
+}
+
+/// A file of the journal, or a part of it.
+pub(crate) struct Content {
+    archive: Archive,
+    entry: Entry,
+    from: u32,
+    bytes: Bytes,
+}
+
+impl Content {
+    fn part(&self, at: u32, length: u32, is_intact: impl Fn(&[u8]) -> bool) -> Result<&[u8]> {
+        let rest = self.bytes.get(at.saturating_sub(self.from) as usize..);
+        let part = rest.and_then(|rest| rest.get(..length as usize));
+        part.filter(|part| is_intact(part)).ok_or_else(|| {
+            self.archive
+                .damaged(&self.entry.path(), "is damaged: its content has changed")
+        })
+    }
+
+    pub fn steps(&self) -> Result<Vec<Step>> {
+        let header = self.part(0, self.entry.header, |header| {
+            hash(header) == self.entry.hash
+        })?;
+        let mut json = Vec::new();
+        let inflated = DeflateDecoder::new(header)
+            .take(LARGEST_FILE)
+            .read_to_end(&mut json);
+        let steps = inflated
+            .ok()
+            .and_then(|_| serde_json::from_slice(&json).ok());
+        steps.ok_or_else(|| {
+            self.archive
+                .damaged(&self.entry.path(), "was written by another release")
+        })
+    }
+
+    pub fn blocks(&self, extent: Extent) -> Result<&[u8]> {
+        let at = self.entry.header.saturating_add(extent.at);
+        self.part(at, extent.length, |blocks| {
+            crc32fast::hash(blocks) == extent.crc32
+        })
+    }
+
+    pub fn records(&self, extent: Extent) -> Result<Vec<Record>> {
+        let mut records = Vec::new();
+        for block in Blocks::without_header(self.bytes.slice_ref(self.blocks(extent)?)) {
+            records.extend(block?);
+        }
+        Ok(records)
+    }
+}
+
+/// The first half of the SHA-256.
+fn hash(header: &[u8]) -> u128 {
+    u128::from_str_radix(&sha256(header)[..32], 16).unwrap_or_default()
+}
+
+/// The records of a file that is not written yet.
+#[derive(Default)]
+pub(crate) struct Body {
+    parts: Vec<Bytes>,
+    length: u32,
+}
+
+impl Body {
+    pub fn is_full(&self) -> bool {
+        self.length >= FULL
+    }
+
+    pub fn add_blocks(&mut self, blocks: Bytes) -> Result<Extent> {
+        let extent = Extent {
+            at: self.length,
+            length: blocks.len().try_into()?,
+            crc32: crc32fast::hash(&blocks),
+        };
+        self.length += extent.length;
+        self.parts.push(blocks);
+        Ok(extent)
+    }
+
+    /// Adds records that follow `previous` in a partition that is saved up to `end`.
+    pub fn add(
+        &mut self,
+        partition: u32,
+        (previous, end): (Option<RecordId>, u64),
+        records: Vec<Record>,
+    ) -> Result<Chunk> {
+        let (Some(first), Some(last)) = (records.first(), records.last()) else {
+            anyhow::bail!("a chunk without records")
+        };
+        Ok(Chunk {
+            partition,
+            from: end.min(first.offset),
+            previous,
+            first: first.into(),
+            last: last.into(),
+            newest: records
+                .iter()
+                .map(|record| record.timestamp)
+                .fold(i64::MIN, i64::max),
+            records: records.len().try_into()?,
+            extent: Some(self.add_blocks(avro::without_header(records)?)?),
+        })
+    }
+
+    /// The same steps and records always give the same file, so a failed upload can be repeated.
+    pub async fn write(
+        &self,
+        archive: &Archive,
+        backup: Option<&str>,
+        steps: &[Step],
+        compacted: bool,
+    ) -> Result<Entry> {
+        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(&serde_json::to_vec(steps)?)?;
+        let header = Bytes::from(encoder.finish()?);
+        let (stamps, length) = (
+            steps.iter().map(|step| step.stamp),
+            u32::try_from(header.len())?,
+        );
+        let entry = Entry {
+            backup: backup.map(str::to_owned),
+            first: stamps.clone().min().unwrap_or_default(),
+            last: stamps.max().unwrap_or_default(),
+            compacted,
+            bytes: length + self.length,
+            header: length,
+            hash: hash(&header),
+        };
+        let content: PutPayload = std::iter::once(header)
+            .chain(self.parts.iter().cloned())
+            .collect();
+        archive.put(&entry.path(), content).await?;
+        Ok(entry)
+    }
+}
+
+/// The files that are `wanted`, the oldest first.
+pub(crate) async fn list(archive: &Archive, wanted: impl Fn(&Entry) -> bool) -> Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    let mut files = archive.list(JOURNAL);
+    while let Some((path, meta)) = files.try_next().await? {
+        entries.extend(Entry::parse(&path, meta.size).filter(&wanted));
+    }
+    entries.sort_unstable_by_key(|entry| (entry.first, Reverse(entry.last), entry.hash));
+    Ok(entries)
+}
+
+/// The steps of each file.
+pub(crate) fn steps<'a>(
+    archive: &'a Archive,
+    entries: &'a [Entry],
+) -> impl Stream<Item = Result<Vec<Step>>> + Unpin + Send + 'a {
+    fetch(archive, entries, |entry| entry.header)
+        .map(|content| content?.steps())
+        .boxed()
+}
+
+/// Passes on each change in the intact files after a step, with its topic.
+pub(crate) async fn changes_after(
+    archive: &Archive,
+    stamp: Stamp,
+    mut take: impl FnMut(&str, &Change),
+) -> Result<()> {
+    let entries = list(archive, |entry| entry.last > stamp).await?;
+    let mut headers = steps(archive, &entries);
+    while let Some(steps) = headers.next().await {
+        for step in intact(steps)?
+            .iter()
+            .flatten()
+            .filter(|step| step.stamp > stamp)
+        {
+            for (topic, changes) in &step.topics {
+                for change in changes {
+                    take(topic, change);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Each file as a whole.
+pub(crate) fn contents<'a>(
+    archive: &'a Archive,
+    entries: &'a [Entry],
+) -> impl Stream<Item = Result<Content>> + Unpin + Send + 'a {
+    fetch(archive, entries, |entry| entry.bytes)
+}
+
+fn fetch<'a>(
+    archive: &'a Archive,
+    entries: &'a [Entry],
+    length: fn(&Entry) -> u32,
+) -> stream::BoxStream<'a, Result<Content>> {
+    // In batches, so that one large file does not slow down the reading of thousands of small ones.
+    let batches = stream::iter(entries.chunks(8 * MOST_AHEAD as usize));
+    let contents = batches.flat_map(move |batch| {
+        let largest = batch.iter().map(length).fold(1, u32::max);
+        stream::iter(batch)
+            .map(move |entry| entry.fetch(archive, 0, length(entry)))
+            .buffered((BYTES_AHEAD / largest).clamp(1, MOST_AHEAD) as usize)
+    });
+    contents.boxed()
+}
+
+/// Deletes files, and stops at the first that the store refuses.
+pub(crate) async fn delete(archive: &Archive, entries: &[Entry]) -> Result<()> {
+    for batch in entries.chunks(MOST_AHEAD as usize) {
+        let paths: Vec<_> = batch.iter().map(Entry::path).collect();
+        futures::future::try_join_all(paths.iter().map(|path| archive.delete(path))).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the unfinished files of killed followers.
+pub(crate) fn sweep(archive: &Archive, before: DateTime<Utc>) -> Result<()> {
+    archive.sweep_folder(JOURNAL, before, |below| Entry::parse(below, 0).is_some())
+}

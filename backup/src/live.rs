@@ -1,0 +1,127 @@
+//! What a broker has at the moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+
+use crate::broker::{Broker, Refused};
+use crate::point::{Groups, RecordId};
+use crate::topics::Choice;
+
+pub(crate) struct LiveTopic {
+    pub config: BTreeMap<String, String>,
+    /// The first and the next offset of each partition.
+    pub bounds: Vec<(u64, u64)>,
+}
+
+pub(crate) struct Live {
+    /// Of all topics, chosen or not.
+    pub names: BTreeSet<String>,
+    /// The chosen topics.
+    pub topics: BTreeMap<String, LiveTopic>,
+}
+
+impl Live {
+    pub async fn read(broker: &mut Broker, choice: &Choice) -> Result<Self> {
+        let names: BTreeSet<_> = broker.topics().await?.into_iter().collect();
+        let mut topics = BTreeMap::new();
+        for name in &names {
+            if !choice.has(name) {
+                continue;
+            }
+            match topic(broker, name).await {
+                Ok(topic) => drop(topics.insert(name.clone(), topic)),
+                // It was deleted since.
+                Err(error) if error.is::<Refused>() && !broker.topics().await?.contains(name) => {}
+                Err(error) => return Err(error.context(format!("the topic {name} cannot be read"))),
+            }
+        }
+        Ok(Self { names, topics })
+    }
+
+    pub fn bounds(&self, (topic, number): (&str, u32)) -> Option<(u64, u64)> {
+        self.topics.get(topic)?.bounds.get(number as usize).copied()
+    }
+
+    /// An error message if topics were asked for that the broker does not have.
+    pub fn unmatched(&self, choice: &Choice) -> Option<String> {
+        let names = choice.unmatched(&self.names.iter())?;
+        Some(format!(
+            "the broker has no topic {names}: correct the name, or remove it from the topics to save"
+        ))
+    }
+}
+
+async fn topic(broker: &mut Broker, name: &str) -> Result<LiveTopic> {
+    let config = broker.config(name).await?;
+    let mut bounds = Vec::new();
+    for partition in 0..broker.partitions(name).await? {
+        bounds.push(broker.bounds(name, partition).await?);
+    }
+    Ok(LiveTopic { config, bounds })
+}
+
+/// The offsets of groups in the chosen topics. If the broker refuses to list them, the `saved` ones,
+/// and a message in `problems`: that must not keep records from being saved.
+pub(crate) async fn groups(
+    broker: &mut Broker,
+    choice: &Choice,
+    saved: &Groups,
+    problems: &mut Vec<String>,
+) -> Result<Groups> {
+    let mut groups = match broker.groups().await {
+        Err(error) if error.is::<Refused>() => {
+            problems.push(format!("the offsets of consumer groups are not saved, because {error}; delete unused groups if there are very many"));
+            saved.clone()
+        }
+        groups => groups?,
+    };
+    for topics in groups.values_mut() {
+        topics.retain(|topic, _| choice.has(topic));
+    }
+    groups.retain(|_, topics| !topics.is_empty());
+    Ok(groups)
+}
+
+pub(crate) fn is_compacted(config: &BTreeMap<String, String>) -> bool {
+    config
+        .get("cleanup.policy")
+        .is_some_and(|policy| policy.contains("compact"))
+}
+
+/// How a partition differs from the one whose `last` record is saved, if it does.
+pub(crate) async fn difference(
+    broker: &mut Broker,
+    (topic, number): (&str, u32),
+    (start, end): (u64, u64),
+    last: RecordId,
+    may_be_compacted: bool,
+) -> Result<Option<String>> {
+    let offset = last.offset;
+    if end <= offset {
+        return Ok(Some(format!(
+            "{topic}/{number} ends at offset {end}, and was saved up to {}",
+            last.next()
+        )));
+    }
+    if offset < start {
+        return Ok(None);
+    }
+    let found = match broker.consume(topic, number, offset, 1).await {
+        // Whoever reads the partition next reports this.
+        Err(error) if error.is::<Refused>() => return Ok(None),
+        found => found?,
+    };
+    Ok(
+        match found.first().filter(|record| record.offset == offset) {
+            Some(record) if last.contradicts(record.into()) => Some(format!(
+                "{topic}/{number} has another record at offset {offset}"
+            )),
+            // It may have expired since the bounds were read.
+            None if !may_be_compacted && broker.bounds(topic, number).await?.0 <= offset => Some(
+                format!("{topic}/{number} has lost the record at offset {offset}"),
+            ),
+            _ => None,
+        },
+    )
+}

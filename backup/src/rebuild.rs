@@ -1,0 +1,300 @@
+//! Writes a new volume for a cluster that has lost its own, and lets it continue the same archive.
+//!
+//! Consumers may have read records that were not saved yet. If new records got the same offsets, these
+//! consumers would skip them. So each partition goes on after a gap.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use chrono::{DateTime, Duration, Utc};
+use futures::TryStreamExt;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::archive::{Archive, Epochs};
+use crate::changes::Changes;
+use crate::failure::Blocked;
+use crate::journal::{self, Change};
+use crate::manifest::Notes;
+use crate::owner::Identity;
+use crate::point::{Partition, rfc3339};
+use crate::state::{History, Moment, Restorable, State};
+use crate::topics::{Choice, Chosen, choose};
+use crate::upload::{Draft, Encoding, Uploads};
+use crate::volume::Volume;
+use crate::{Record, loss};
+
+/// Far more records than a broker, which syncs each one, adds to a partition in a second.
+const OFFSETS_PER_SECOND: u64 = 50_000;
+/// Added to the time without a backup, because the clocks of two nodes differ.
+const MARGIN: Duration = Duration::minutes(2);
+const LARGEST_GAP: u64 = 1_000_000_000;
+/// A consumer crosses a gap only within one segment, which spans at most 2³² offsets and needs room for
+/// new records. A longer way needs a visible record in between.
+const LONGEST_JUMP: u64 = 4_000_000_000;
+const BRIDGE_KEY: &str = "rivven.restored";
+/// The termination message of a container takes 4 KiB.
+const LISTED_BYTES: usize = 3600;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rebuilt {
+    pub point: String,
+    pub records: u64,
+    pub until: String,
+    pub lost: Vec<Lost>,
+}
+
+/// Offsets whose records, if there were any, are lost.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Lost {
+    pub topic: String,
+    pub partition: u32,
+    pub from: u64,
+    pub to: u64,
+}
+
+impl Rebuilt {
+    /// With as many partitions as fit into a termination message.
+    pub fn brief(&self) -> Value {
+        let mut bytes = 0;
+        let listed = self.lost.iter().take_while(|lost| {
+            bytes += json!(lost).to_string().len() + 1;
+            bytes <= LISTED_BYTES
+        });
+        let listed: Vec<_> = listed.collect();
+        let more = self.lost.len() - listed.len();
+        json!({ "point": self.point, "records": self.records, "until": self.until, "lost": listed, "more": more })
+    }
+}
+
+pub(crate) async fn rebuild(
+    archive: &Archive,
+    identity: &Identity,
+    moment: Moment<'_>,
+    choice: &Choice,
+    (folder, version): (&Path, &str),
+) -> Result<Rebuilt> {
+    archive.some_points().await?;
+    identity.claim(archive).await?;
+    let volume = Volume::open(folder, version)?;
+    let request = json!({ "rebuild": moment, "choice": choice });
+    if let Some(rebuilt) = volume.resume(&request)? {
+        return Ok(rebuilt);
+    }
+    volume.ensure_empty()?;
+    if moment == Moment::Newest
+        && let Some(loss) = loss::unconfirmed(archive).await?
+    {
+        let message = format!("{loss}. Or choose the state to rebuild with --until or --point");
+        return Err(Blocked::UnconfirmedLoss(message).into());
+    }
+    let mut source = Restorable::load(archive, moment).await?;
+    let (point, until) = (source.name.clone(), source.state.until.unwrap_or_default());
+    let backup = identity
+        .backup_name
+        .clone()
+        .or_else(|| source.state.bases.first()?.notes.backup.clone());
+    let gap = gap_since(source.state.rebuilt.unwrap_or(until).max(until));
+    let highest = match moment {
+        Moment::Newest => HashMap::new(),
+        _ => highest_offsets(archive, &source).await?,
+    };
+    let mut lost = Vec::new();
+    for ((topic, partition), history) in source.state.partitions() {
+        let open_gap = history.gaps.last().filter(|gap| gap.end == history.end);
+        let highest = highest
+            .get(&(topic.to_owned(), partition))
+            .map_or(history.end, |end| history.end.max(*end));
+        let (from, to) = (
+            open_gap.map_or(history.end, |gap| gap.start),
+            highest.saturating_add(gap),
+        );
+        lost.push(Lost {
+            topic: topic.to_owned(),
+            partition,
+            from,
+            to,
+        });
+    }
+    if moment != Moment::Newest {
+        make_newest(archive, &source, backup.clone()).await?;
+        source = Restorable::load(archive, Moment::Newest).await?;
+    }
+
+    // The archive first: if the new volume is lost too, the next gap must begin after this one.
+    let mut changes = Changes::default();
+    for lost in &lost {
+        let history = source.state.partition((&lost.topic, lost.partition));
+        skip(&mut changes, history.context(CHANGED)?, lost)?;
+    }
+    changes.seal(&source.state);
+    source
+        .add(
+            changes.write(archive, backup.as_deref()).await?,
+            &changes.step,
+        )
+        .await?;
+
+    // A backup that began before the loss may have ended just now, with more records.
+    if archive.find(None).await? != source.name {
+        source = Restorable::load(archive, Moment::Newest).await?;
+    }
+
+    let outline = source.outline();
+    // A cluster without topics needs a volume too.
+    let chosen = if outline.topics.is_empty() {
+        Chosen::default()
+    } else {
+        choose(outline, choice, &[])?
+    };
+    lost.retain(|lost| choice.has(&lost.topic));
+    let rebuilt = Rebuilt {
+        point,
+        records: chosen.records(),
+        until: rfc3339(until),
+        lost,
+    };
+    volume.write(&source, &chosen, &request, &rebuilt).await?;
+    Ok(rebuilt)
+}
+
+const CHANGED: &str = "another run changed the archive during the rebuild: run it again";
+
+/// More offsets than a partition can have given out since a time.
+fn gap_since(time: DateTime<Utc>) -> u64 {
+    let seconds = ((Utc::now() - time).abs() + MARGIN)
+        .num_seconds()
+        .unsigned_abs();
+    seconds.saturating_mul(OFFSETS_PER_SECOND).min(LARGEST_GAP)
+}
+
+fn skip(changes: &mut Changes, history: &History, offsets: &Lost) -> Result<()> {
+    let Lost {
+        ref topic,
+        partition,
+        to,
+        ..
+    } = *offsets;
+    let (mut last, mut next) = (history.last, history.next().max(history.start));
+    while to.saturating_sub(next) > LONGEST_JUMP {
+        let offset = (next + LONGEST_JUMP).max(history.end);
+        let bridge = Record {
+            offset,
+            timestamp: Utc::now().timestamp_millis(),
+            key: Some(BRIDGE_KEY.into()),
+            ..Record::default()
+        };
+        let chunk = changes.body.add(partition, (last, offset), vec![bridge])?;
+        (last, next) = (Some(chunk.last), chunk.last.next());
+        changes.step.add(
+            topic,
+            Change::Gap {
+                partition,
+                to: offset,
+            },
+        );
+        changes.step.add(topic, Change::Records(chunk));
+    }
+    changes.step.add(topic, Change::Gap { partition, to });
+    Ok(())
+}
+
+/// The highest end that each partition has had since a state, in any epoch.
+async fn highest_offsets(
+    archive: &Archive,
+    since: &Restorable,
+) -> Result<HashMap<(String, u32), u64>> {
+    let mut highest = HashMap::new();
+    let mut note = |topic: &str, partition: u32, end: u64| {
+        let known = highest.entry((topic.to_owned(), partition)).or_insert(end);
+        *known = end.max(*known);
+    };
+    for name in archive
+        .points()
+        .await?
+        .iter()
+        .filter(|name| **name >= since.name)
+    {
+        if let Some(point) = archive.read_intact_point(name).await? {
+            point
+                .partitions()
+                .for_each(|(topic, number, partition)| note(topic, number, partition.end));
+        }
+    }
+    let in_points = since
+        .state
+        .bases
+        .last()
+        .map_or(0, |base| base.notes.journal);
+    journal::changes_after(archive, in_points, |topic, change| match change {
+        Change::Records(chunk) => note(topic, chunk.partition, chunk.last.next()),
+        Change::Gap { partition, to } => note(topic, *partition, *to),
+        _ => {}
+    })
+    .await?;
+    Ok(highest)
+}
+
+/// Writes an earlier state as the newest restore point, so that backups continue from it.
+async fn make_newest(archive: &Archive, source: &Restorable, backup: Option<String>) -> Result<()> {
+    let newest = State::newest(archive).await?;
+    let mut manifest = newest.successor(Notes {
+        backup,
+        began: Utc::now(),
+        ..Notes::default()
+    });
+    let (mut stored, mut outline) = (archive.files().await?, source.outline());
+    for (name, topic) in &mut outline.topics {
+        let histories = &source.state.topics[name].partitions;
+        for ((number, partition), history) in (0..).zip(&mut topic.partitions).zip(histories) {
+            let epochs = stored.remove(&(name.clone(), number)).unwrap_or_default();
+            *partition = files_for(archive, source, (name, number), history, &epochs).await?;
+            manifest
+                .notes
+                .add_gaps((name, number), &history.gaps, (history.start, history.end));
+        }
+    }
+    (manifest.point.topics, manifest.point.groups) = (outline.topics, outline.groups);
+    ensure!(manifest.commit(archive).await?, CHANGED);
+    let newest = archive.find(None).await?;
+    ensure!(
+        newest == manifest.point.name(),
+        "restore point {newest} is newer than this rebuild: stop other backups, check the clocks, and run it again"
+    );
+    Ok(())
+}
+
+/// Copies a partition into a new epoch, unless the newest one holds exactly its records.
+async fn files_for(
+    archive: &Archive,
+    source: &Restorable,
+    of: (&str, u32),
+    history: &History,
+    epochs: &Epochs,
+) -> Result<Partition> {
+    let (base, newest) = (&history.base, epochs.last_key_value());
+    let is_newest = newest.is_some_and(|(epoch, files)| {
+        *epoch == base.epoch && files.iter().all(|stored| stored.file.next <= base.end)
+    });
+    if is_newest && base.records == history.records() {
+        return Ok(Partition {
+            end: history.end,
+            error: None,
+            ..base.clone()
+        });
+    }
+    let mut uploads = Uploads::new(
+        archive,
+        of,
+        newest.map_or(0, |(epoch, _)| epoch + 1),
+        Vec::new(),
+    );
+    let mut draft = Draft::new(of, history.start, Encoding::unique(1));
+    let mut blocks = source.records(of, 0)?;
+    while let Some(block) = blocks.try_next().await? {
+        draft.add(&block)?;
+        draft = uploads.add_if_full(draft).await?;
+    }
+    uploads.finish(draft, (history.start, history.end)).await
+}

@@ -1,0 +1,288 @@
+//! Where the saved records of one partition are.
+
+use std::ops::Range;
+
+use anyhow::Result;
+
+use crate::Record;
+use crate::archive::Archive;
+use crate::journal::{Chunk, Entry, Extent};
+use crate::point::{Partition, RecordId};
+
+/// Records in the journal: those of an extent that follow the piece before and precede `next`.
+#[derive(Clone, Copy)]
+pub(super) struct Piece {
+    /// The position of its file among those that were replayed.
+    pub entry: u32,
+    pub extent: Extent,
+    pub records: u32,
+    pub next: u64,
+}
+
+/// The records are in `base`, then in `pieces`, then in `later`.
+#[derive(Clone, Default)]
+pub(crate) struct History {
+    /// From the restore point before the wanted time.
+    pub base: Partition,
+    pub(super) pieces: Vec<Piece>,
+    /// From the restore point after the wanted time.
+    pub(super) later: Partition,
+    pub start: u64,
+    pub end: u64,
+    pub last: Option<RecordId>,
+    /// Offsets that rebuilds skipped.
+    pub gaps: Vec<Range<u64>>,
+    /// The last record of the previous epoch.
+    abandoned: Option<RecordId>,
+    /// The wanted time is reached, and nothing more is added.
+    pub(super) closed: bool,
+    /// The journal shows records up to here. If that is beyond `end`, some are missing.
+    pub(super) expected: u64,
+}
+
+impl History {
+    pub(super) fn new(base: Partition, gaps: &[Range<u64>]) -> Self {
+        Self {
+            start: base.start,
+            end: base.end,
+            last: base.files.last().map(RecordId::from),
+            gaps: gaps.to_vec(),
+            base,
+            ..Self::default()
+        }
+    }
+
+    /// The offset after the last record. Markers and gaps may lie between it and `end`.
+    pub fn next(&self) -> u64 {
+        self.last.map_or(0, RecordId::next).max(self.base.start)
+    }
+
+    pub fn has_records(&self) -> bool {
+        self.last.is_some_and(|last| last.offset >= self.start)
+    }
+
+    pub fn records(&self) -> u64 {
+        let pieces = self.pieces.iter().map(|piece| u64::from(piece.records));
+        self.base.records + pieces.sum::<u64>() + self.later.records
+    }
+
+    /// The offsets that count in a piece. Its extent may hold more, because copies overlap.
+    pub(super) fn offsets(&self, piece: usize) -> Range<u64> {
+        let from = piece
+            .checked_sub(1)
+            .map_or(self.base.saved_end(), |before| self.pieces[before].next);
+        from.max(self.start)..self.pieces[piece].next
+    }
+
+    pub(super) fn reset(&mut self, last: RecordId) {
+        // A second follower reports the same loss, and must not discard what the first has saved since.
+        if self.abandoned != Some(last) {
+            *self = Self {
+                abandoned: Some(last),
+                ..Self::default()
+            };
+        }
+    }
+
+    pub(super) fn skip_to(&mut self, to: u64) {
+        if to <= self.end || self.expected > self.end {
+            return;
+        }
+        match self.gaps.last_mut() {
+            Some(gap) if gap.end == self.end => gap.end = to,
+            _ => self.gaps.push(self.end..to),
+        }
+        self.end = to;
+    }
+
+    /// Adds what is new in a chunk, up to the first record after `until`. Returns false if the chunk
+    /// does not continue this history.
+    pub(super) async fn append(
+        &mut self,
+        archive: &Archive,
+        (entry, position): (&Entry, Option<u32>),
+        chunk: &Chunk,
+        until: i64,
+    ) -> Result<bool> {
+        let (next, known) = (self.next(), self.last);
+        if chunk.last.offset < next {
+            return Ok(true);
+        }
+        let contradicts = |other: RecordId| known.is_some_and(|known| known.contradicts(other));
+        let follows = chunk.from <= self.end && !chunk.previous.is_some_and(contradicts);
+        let Some(extent) = chunk.extent.filter(|_| follows) else {
+            return Ok(false);
+        };
+        let (mut first, mut last, mut records) = (chunk.first, chunk.last, chunk.records);
+        if first.offset < next || chunk.newest > until {
+            let all = entry.records(archive, extent).await?;
+            let all = all.iter().map(RecordId::from);
+            if all.clone().any(contradicts) {
+                return Ok(false);
+            }
+            let new = all.filter(|record| record.offset >= next);
+            let new: Vec<_> = new.take_while(|record| record.timestamp <= until).collect();
+            self.closed = new.last() != Some(&chunk.last);
+            let Some(ends) = new.first().zip(new.last()) else {
+                return Ok(true);
+            };
+            (first, last, records) = (*ends.0, *ends.1, new.len().try_into()?);
+        }
+        // A record within a gap: the rebuilt volume was not used, and the old broker goes on.
+        self.gaps.retain(|gap| gap.end <= first.offset);
+        (self.last, self.end) = (Some(last), last.next());
+        self.pieces.extend(position.map(|entry| Piece {
+            entry,
+            extent,
+            records,
+            next: last.next(),
+        }));
+        Ok(true)
+    }
+
+    /// Ends the history if the restore point has a record after `until`.
+    pub(super) async fn cut(
+        &mut self,
+        archive: &Archive,
+        of: (&str, u32),
+        until: i64,
+    ) -> Result<()> {
+        if let Some(end) = end_at(archive, of, &self.base, until).await? {
+            (self.end, self.closed) = (end, true);
+        }
+        Ok(())
+    }
+
+    /// Adds the records up to `until` from the next restore point, if that continues this history.
+    pub(super) async fn continue_with(
+        &mut self,
+        archive: &Archive,
+        of: (&str, u32),
+        next: Self,
+        until: i64,
+    ) -> Result<()> {
+        let mut later = next.base;
+        if self.closed || !self.is_continued_by(archive, of, &later).await? {
+            return Ok(());
+        }
+        let is_seamless = later.start <= self.end;
+        if self.expected > self.end && !is_seamless {
+            return Ok(());
+        }
+        let from = self.next().max(later.start);
+        narrow(archive, of, &mut later, from..u64::MAX).await?;
+        let cut = end_at(archive, of, &later, until).await?;
+        self.closed = cut.is_some() || later.end >= self.expected;
+        let end = cut.unwrap_or(later.saved_end());
+        if end > from {
+            if self.last.is_none() {
+                self.start = self.start.max(from);
+            }
+            narrow(archive, of, &mut later, from..end).await?;
+            (self.later, self.end) = (later, end);
+            self.gaps.retain(|gap| gap.end <= from);
+            self.gaps
+                .extend(next.gaps.into_iter().filter(|gap| gap.end > from));
+        }
+        Ok(())
+    }
+
+    async fn is_continued_by(
+        &self,
+        archive: &Archive,
+        of: (&str, u32),
+        later: &Partition,
+    ) -> Result<bool> {
+        let Some(last) = self.last else {
+            return Ok(true);
+        };
+        if let Some(file) = later
+            .files
+            .iter()
+            .find(|file| (file.from..file.next).contains(&last.offset))
+        {
+            for block in archive.read(of, later.epoch, file).await? {
+                if block?.iter().any(|record| last.contradicts(record.into())) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(later.end > last.offset)
+    }
+
+    /// Leaves out what is not between `start` and `end`.
+    pub(super) async fn trim(
+        &mut self,
+        archive: &Archive,
+        of: (&str, u32),
+        entries: &[Entry],
+    ) -> Result<()> {
+        self.start = self.start.max(self.base.start);
+        self.end = self.end.max(self.start);
+        for part in [&mut self.base, &mut self.later] {
+            narrow(archive, of, part, self.start..self.end).await?;
+        }
+        self.pieces.retain(|piece| piece.next > self.start);
+        if !self.pieces.is_empty() {
+            self.pieces[0].records = self.read(archive, entries, 0).await?.len().try_into()?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read(
+        &self,
+        archive: &Archive,
+        entries: &[Entry],
+        piece: usize,
+    ) -> Result<Vec<Record>> {
+        let (Piece { entry, extent, .. }, offsets) = (self.pieces[piece], self.offsets(piece));
+        let mut records = entries[entry as usize].records(archive, extent).await?;
+        records.retain(|record| offsets.contains(&record.offset));
+        Ok(records)
+    }
+}
+
+async fn narrow(
+    archive: &Archive,
+    of: (&str, u32),
+    part: &mut Partition,
+    to: Range<u64>,
+) -> Result<()> {
+    let start = part.start.max(to.start);
+    let end = part.end.min(to.end).max(start);
+    if (start, end) != (part.start, part.end) {
+        (part.start, part.end) = (start, end);
+        part.files
+            .retain(|file| file.next.min(end) > file.from.max(start));
+        part.records = archive.before(of, part, end).await?;
+    }
+    Ok(())
+}
+
+/// Where a partition ends without its first record after `until` and all that follow. `None`: it has
+/// no such record.
+async fn end_at(
+    archive: &Archive,
+    of: (&str, u32),
+    part: &Partition,
+    until: i64,
+) -> Result<Option<u64>> {
+    // A name has the last timestamp only, and concurrent producers get theirs slightly out of order.
+    let earlier = part
+        .files
+        .iter()
+        .take_while(|file| file.timestamp <= until)
+        .count();
+    for file in &part.files[earlier.saturating_sub(1)..] {
+        let mut end = file.from.max(part.start);
+        for block in archive.read(of, part.epoch, file).await? {
+            for record in block?.iter().filter(|record| record.offset >= part.start) {
+                if record.timestamp > until {
+                    return Ok(Some(end));
+                }
+                end = record.offset + 1;
+            }
+        }
+    }
+    Ok(None)
+}

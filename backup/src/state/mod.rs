@@ -1,0 +1,10 @@
+//! What an archive knows of the broker at one time: a restore point, and the journal after it.
+
+mod history;
+mod load;
+mod read;
+mod replay;
+
+pub(crate) use history::History;
+pub(crate) use read::{Moment, Restorable};
+pub(crate) use replay::State;

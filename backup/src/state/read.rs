@@ -1,0 +1,270 @@
+//! Reads the records of a state.
+
+use anyhow::{Context, Result, bail, ensure};
+use chrono::{DateTime, Utc};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::history::History;
+use super::replay::{Base, SavedTopic, State};
+use crate::Record;
+use crate::archive::Archive;
+use crate::journal::{self, Entry, Step};
+use crate::manifest::Manifest;
+use crate::point::{Partition, Point, Topic, rfc3339};
+use crate::topics::Chosen;
+
+/// Which state is restored.
+#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
+pub(crate) enum Moment<'a> {
+    Newest,
+    /// The newest, with the records that expired since the last restore point. Its partitions begin
+    /// with the same records minutes later, when an interrupted restore is resumed.
+    NewestWithExpired,
+    Point(&'a str),
+    Until(DateTime<Utc>),
+}
+
+/// A complete state whose records can be read.
+pub(crate) struct Restorable {
+    /// The restore point that it builds on.
+    pub name: String,
+    pub state: State,
+    archive: Archive,
+    entries: Vec<Entry>,
+}
+
+impl Restorable {
+    pub async fn load(archive: &Archive, moment: Moment<'_>) -> Result<Self> {
+        let (mut state, entries) = match moment {
+            Moment::Point(wanted) => {
+                let mut state = State::default();
+                state.add_point(Manifest::read(archive, &archive.find(Some(wanted)).await?).await?);
+                (state, Vec::new())
+            }
+            Moment::Until(time) => State::load(archive, Some(time), true).await?,
+            Moment::Newest | Moment::NewestWithExpired => State::load(archive, None, true).await?,
+        };
+        if let Some(why) = &state.damaged_point {
+            bail!("{why}: delete that file, or choose another restore point with --point");
+        }
+        if let Some(why) = &state.broken {
+            let way_out = state.until.map_or("--point".to_owned(), |time| {
+                format!("--until {}", rfc3339(time))
+            });
+            bail!("{why}: restore what was saved before with {way_out}");
+        }
+        let name = if let Some(name) = state.bases.first().map(Base::name) {
+            name
+        } else {
+            let oldest = archive.some_points().await?.swap_remove(0);
+            ensure!(
+                !state.topics.is_empty(),
+                "no saved record is that old: the oldest restore point is {oldest}"
+            );
+            oldest
+        };
+        for (of, history) in state.partitions_mut() {
+            if moment == Moment::NewestWithExpired {
+                history.start = history.base.start;
+            }
+            // The broker had given out the offsets of the records that could not be read.
+            if history.base.error.is_some() && !history.closed {
+                history.end = history.end.max(history.base.end);
+            }
+            history.trim(archive, of, &entries).await?;
+        }
+        Ok(Self {
+            name,
+            state,
+            archive: archive.clone(),
+            entries,
+        })
+    }
+
+    /// Topics that were chosen from a restore point.
+    pub fn of_chosen(archive: &Archive, point: &str, chosen: &Chosen) -> Self {
+        let mut state = State::default();
+        for (saved, topic) in chosen.topics.values() {
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|base| History::new(base.clone(), &[]))
+                .collect();
+            state.topics.insert(
+                saved.clone(),
+                SavedTopic {
+                    config: topic.config.clone(),
+                    partitions,
+                },
+            );
+        }
+        Self {
+            name: point.to_owned(),
+            state,
+            archive: archive.clone(),
+            entries: Vec::new(),
+        }
+    }
+
+    /// Applies a step that was just written.
+    pub async fn add(&mut self, entry: Entry, step: &Step) -> Result<()> {
+        let position = self.entries.len().try_into()?;
+        self.state
+            .apply(&self.archive, (&entry, Some(position)), step)
+            .await?;
+        self.entries.push(entry);
+        Ok(())
+    }
+
+    /// Topics, bounds, numbers of records and groups, without files.
+    pub fn outline(&self) -> Point {
+        let partition = |history: &History| Partition {
+            start: history.start,
+            end: history.end,
+            records: history.records(),
+            ..Partition::default()
+        };
+        let topics = self.state.topics.iter().map(|(name, topic)| {
+            let partitions = topic.partitions.iter().map(partition).collect();
+            (
+                name.clone(),
+                Topic {
+                    config: topic.config.clone(),
+                    partitions,
+                },
+            )
+        });
+        let mut groups = self.state.groups.clone();
+        for (topic, offsets) in groups.values_mut().flatten() {
+            for (number, offset) in offsets {
+                let Some(history) = self.state.partition((topic, *number)) else {
+                    // If the partition is created again, it begins at 0.
+                    *offset = 0;
+                    continue;
+                };
+                // Beyond the end a group would skip new records, and before a gap it would seem to lag.
+                let ends_with_gap = history
+                    .gaps
+                    .last()
+                    .is_some_and(|gap| gap.end == history.end);
+                let has_read_all = ends_with_gap && (*offset).max(history.start) >= history.next();
+                if *offset > history.end || has_read_all {
+                    *offset = history.end;
+                }
+            }
+        }
+        Point {
+            time: self.state.until.unwrap_or_default(),
+            topics: topics.collect(),
+            groups,
+        }
+    }
+
+    fn history(&self, of: (&str, u32)) -> Result<&History> {
+        self.state
+            .partition(of)
+            .with_context(|| format!("{}/{} is not saved", of.0, of.1))
+    }
+
+    /// The records of one partition after the first `skip`. Holds one file in memory at a time.
+    pub fn records<'a>(
+        &'a self,
+        of: (&'a str, u32),
+        skip: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Record>>>> {
+        let (archive, history) = (&self.archive, self.history(of)?);
+        let pieces = stream::iter(0..history.pieces.len())
+            .then(|piece| history.read(archive, &self.entries, piece));
+        let mut left = usize::try_from(skip.saturating_sub(history.base.records))?;
+        let rest = pieces
+            .chain(archive.records_ahead(of, &history.later, 0, 1))
+            .map_ok(move |mut block| {
+                left -= block.drain(..left.min(block.len())).count();
+                block
+            });
+        Ok(archive
+            .records_ahead(of, &history.base, skip, 1)
+            .chain(rest)
+            .boxed())
+    }
+
+    /// Passes the records of many partitions to `take`, with the position of their partition. Fetches
+    /// each file of the journal once, however many partitions it holds.
+    pub async fn for_each(
+        &self,
+        partitions: &[(&str, u32)],
+        mut take: impl FnMut(usize, &[Record]) -> Result<()>,
+    ) -> Result<()> {
+        let histories = partitions
+            .iter()
+            .map(|of| self.history(*of))
+            .collect::<Result<Vec<_>>>()?;
+        self.for_each_file(partitions, |history| &history.base, &mut take)
+            .await?;
+
+        let mut is_used = vec![false; self.entries.len()];
+        for piece in histories.iter().flat_map(|history| &history.pieces) {
+            is_used[piece.entry as usize] = true;
+        }
+        let used = self
+            .entries
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter(|(position, _)| is_used[*position]);
+        let (positions, entries): (Vec<_>, Vec<_>) = used.unzip();
+        let mut files = stream::iter(positions).zip(journal::contents(&self.archive, &entries));
+        let mut done = vec![0; histories.len()];
+        while let Some((position, content)) = files.next().await {
+            let content = content?;
+            for (index, (history, done)) in histories.iter().zip(&mut done).enumerate() {
+                while let Some(piece) = history
+                    .pieces
+                    .get(*done)
+                    .filter(|piece| piece.entry as usize == position)
+                {
+                    let (mut records, offsets) =
+                        (content.records(piece.extent)?, history.offsets(*done));
+                    records.retain(|record| offsets.contains(&record.offset));
+                    take(index, &records)?;
+                    *done += 1;
+                }
+            }
+        }
+        self.for_each_file(partitions, |history| &history.later, &mut take)
+            .await
+    }
+
+    async fn for_each_file(
+        &self,
+        partitions: &[(&str, u32)],
+        part: fn(&History) -> &Partition,
+        take: &mut impl FnMut(usize, &[Record]) -> Result<()>,
+    ) -> Result<()> {
+        for (index, of) in partitions.iter().enumerate() {
+            let mut blocks = std::pin::pin!(self.archive.records(*of, part(self.history(*of)?), 0));
+            while let Some(block) = blocks.try_next().await? {
+                take(index, &block)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// How many records of a partition stand before an offset.
+    pub async fn before(&self, of: (&str, u32), offset: u64) -> Result<u64> {
+        let history = self.history(of)?;
+        let mut count = 0;
+        for part in [&history.base, &history.later] {
+            count += self.archive.before(of, part, offset.min(part.end)).await?;
+        }
+        for (index, piece) in history.pieces.iter().enumerate() {
+            if piece.next > offset {
+                let records = history.read(&self.archive, &self.entries, index).await?;
+                return Ok(count + records.partition_point(|record| record.offset < offset) as u64);
+            }
+            count += u64::from(piece.records);
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,304 @@
+//! Applies restore points and steps of the journal to a state.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use chrono::{DateTime, Duration, Utc};
+
+use super::history::History;
+use crate::archive::{Archive, intact};
+use crate::journal::{Change, Chunk, Entry, Stamp, Step};
+use crate::manifest::{Manifest, Notes};
+use crate::point::{self, Groups};
+
+/// No broker has a topic with more, so such a number must not be allocated.
+const MOST_PARTITIONS: u32 = 100_000;
+
+#[derive(Default)]
+pub(crate) struct SavedTopic {
+    pub config: BTreeMap<String, String>,
+    pub partitions: Vec<History>,
+}
+
+/// A restore point that a state builds on.
+pub(crate) struct Base {
+    pub time: DateTime<Utc>,
+    pub notes: Notes,
+}
+
+impl Base {
+    pub fn name(&self) -> String {
+        point::name(self.time)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// The newest first. There are several if schedules save different topics.
+    pub bases: Vec<Base>,
+    pub topics: BTreeMap<String, SavedTopic>,
+    pub groups: Groups,
+    /// All records that were acknowledged before this time are part of it.
+    pub until: Option<DateTime<Utc>>,
+    /// What `until` becomes if the next restore point has the records that the journal lacks.
+    pub(super) completed: Option<DateTime<Utc>>,
+    /// When a rebuild last skipped offsets.
+    pub rebuilt: Option<DateTime<Utc>>,
+    /// The last step that is part of it,
+    pub applied: Stamp,
+    /// and the last one in the archive.
+    pub newest: Stamp,
+    /// Why the journal could not be replayed to its end.
+    pub broken: Option<String>,
+    /// Why a newer restore point could not be used.
+    pub(super) damaged_point: Option<String>,
+    /// The time to stop at.
+    pub(super) wanted: Option<DateTime<Utc>>,
+}
+
+impl State {
+    pub fn partitions(&self) -> impl Iterator<Item = ((&str, u32), &History)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            (0..)
+                .zip(&topic.partitions)
+                .map(|(number, history)| ((name.as_str(), number), history))
+        })
+    }
+
+    pub(super) fn partitions_mut(&mut self) -> Vec<((&str, u32), &mut History)> {
+        let all = self.topics.iter_mut().flat_map(|(name, topic)| {
+            (0..)
+                .zip(&mut topic.partitions)
+                .map(|(number, history)| ((name.as_str(), number), history))
+        });
+        all.collect()
+    }
+
+    pub fn partition(&self, (topic, number): (&str, u32)) -> Option<&History> {
+        self.topics.get(topic)?.partitions.get(number as usize)
+    }
+
+    /// The restore point that decides on a topic.
+    pub fn base_of(&self, topic: &str) -> Option<&Base> {
+        self.bases.iter().find(|base| base.notes.choice.has(topic))
+    }
+
+    /// An empty restore point that sorts after those of this state, also if their clock was a little
+    /// ahead.
+    pub fn successor(&self, notes: Notes) -> Manifest {
+        let mut manifest = Manifest::new(Notes {
+            journal: self.newest,
+            ..notes
+        });
+        if let Some(base) = self.bases.first()
+            && base.time < manifest.point.time + Duration::minutes(5)
+        {
+            manifest.point.time = manifest.point.time.max(base.time);
+        }
+        manifest
+    }
+
+    /// Adds the topics that no restore point added before decides on.
+    pub(super) fn add_point(
+        &mut self,
+        Manifest {
+            mut point, notes, ..
+        }: Manifest,
+    ) {
+        point.topics.retain(|name, _| self.base_of(name).is_none());
+        if point.topics.is_empty() && !self.bases.is_empty() {
+            return;
+        }
+        for (name, topic) in point.topics {
+            let partitions = (0..).zip(topic.partitions);
+            let partitions = partitions
+                .map(|(number, base)| History::new(base, notes.gaps_of((&name, number))))
+                .collect();
+            self.topics.insert(
+                name,
+                SavedTopic {
+                    config: topic.config,
+                    partitions,
+                },
+            );
+        }
+        for (group, mut topics) in point.groups {
+            topics.retain(|name, _| self.base_of(name).is_none());
+            self.groups.entry(group).or_default().extend(topics);
+        }
+        self.until = Some(notes.began);
+        self.applied = self.applied.max(notes.journal);
+        self.newest = self.applied;
+        self.bases.push(Base {
+            time: point.time,
+            notes,
+        });
+    }
+
+    /// Whether all records up to the wanted time are part of it.
+    pub(super) fn is_reached(&self) -> bool {
+        self.wanted.is_some() && self.until >= self.wanted
+    }
+
+    /// A partition of which the journal shows records that could not be added.
+    pub(super) fn hole(&self) -> Option<String> {
+        let ((topic, number), history) = self
+            .partitions()
+            .find(|(_, history)| !history.closed && history.expected > history.end)?;
+        Some(format!(
+            "the records of {topic}/{number} from offset {} on are missing in the journal, or contradict those before",
+            history.end
+        ))
+    }
+
+    /// Applies a step. Only with the position of its file can the records be read afterwards.
+    pub async fn apply(
+        &mut self,
+        archive: &Archive,
+        file: (&Entry, Option<u32>),
+        step: &Step,
+    ) -> Result<()> {
+        let is_late = self.wanted.is_some_and(|wanted| step.time > wanted);
+        for (name, changes) in &step.topics {
+            if self
+                .base_of(name)
+                .is_some_and(|base| step.stamp <= base.notes.journal)
+            {
+                continue;
+            }
+            for change in changes {
+                if let Change::Topic { partitions, .. } = change {
+                    ensure!(
+                        *partitions <= MOST_PARTITIONS,
+                        "{} gives {name} {partitions} partitions",
+                        file.0.path()
+                    );
+                }
+                match change {
+                    Change::Records(chunk) => self.append(archive, file, name, chunk, step).await?,
+                    _ if is_late => self.change_late(name, change, changes),
+                    _ => self.change(name, change, step.time),
+                }
+            }
+        }
+        self.applied = self.applied.max(step.stamp);
+        self.newest = self.newest.max(step.stamp);
+        self.completed = self.completed.max(step.complete);
+        if step.complete.is_some() && self.hole().is_none() {
+            self.until = self.until.max(step.complete);
+            self.broken = None;
+        }
+        Ok(())
+    }
+
+    fn limit(&self) -> i64 {
+        self.wanted
+            .map_or(i64::MAX, |wanted| wanted.timestamp_millis())
+    }
+
+    fn open(&mut self, topic: &str, number: u32) -> Option<&mut History> {
+        let history = self
+            .topics
+            .get_mut(topic)?
+            .partitions
+            .get_mut(number as usize);
+        history.filter(|history| !history.closed)
+    }
+
+    async fn append(
+        &mut self,
+        archive: &Archive,
+        file: (&Entry, Option<u32>),
+        topic: &str,
+        chunk: &Chunk,
+        step: &Step,
+    ) -> Result<()> {
+        let limit = self.limit();
+        // An upload may arrive after a restore point that shows a new epoch.
+        let is_outdated = self
+            .base_of(topic)
+            .is_some_and(|base| step.time < base.notes.began);
+        let is_needed = !is_outdated && !self.is_reached();
+        let Some(history) = self.open(topic, chunk.partition) else {
+            return Ok(());
+        };
+        if intact(history.append(archive, file, chunk, limit).await)? != Some(true) && is_needed {
+            let expected = if chunk.first.timestamp > limit {
+                chunk.from
+            } else {
+                chunk.last.next()
+            };
+            history.expected = history.expected.max(expected);
+        }
+        Ok(())
+    }
+
+    fn change(&mut self, topic: &str, change: &Change, time: DateTime<Utc>) {
+        match change {
+            Change::Topic { partitions, config } => {
+                let saved = self.topics.entry(topic.to_owned()).or_default();
+                saved.config.clone_from(config);
+                // A step that was read before the topic grew must not drop records. A loss resets them first.
+                let used = saved
+                    .partitions
+                    .iter()
+                    .rposition(History::has_records)
+                    .map_or(0, |last| last + 1);
+                saved
+                    .partitions
+                    .resize_with(used.max(*partitions as usize), History::default);
+            }
+            Change::Deleted => drop(self.topics.remove(topic)),
+            Change::Group { name, offsets } => {
+                let group = self.groups.entry(name.clone()).or_default();
+                group.insert(topic.to_owned(), offsets.clone());
+                group.retain(|_, offsets| !offsets.is_empty());
+                if group.is_empty() {
+                    self.groups.remove(name);
+                }
+            }
+            Change::Start { partition, offset } => {
+                if let Some(history) = self.open(topic, *partition) {
+                    history.start = *offset;
+                }
+            }
+            Change::Reset { partition, last } => {
+                if let Some(history) = self.open(topic, *partition) {
+                    history.reset(*last);
+                }
+            }
+            Change::Gap { partition, to } => {
+                self.rebuilt = Some(time);
+                if let Some(history) = self.open(topic, *partition) {
+                    history.skip_to(*to);
+                }
+            }
+            Change::Records(_) => {}
+        }
+    }
+
+    /// A change that was seen after the wanted time counts only for the records from before that time.
+    fn change_late(&mut self, topic: &str, change: &Change, all: &[Change]) {
+        match change {
+            Change::Topic { partitions, config } => {
+                let mut chunks = all.iter().filter_map(Change::chunk);
+                if chunks.any(|chunk| {
+                    chunk.first.timestamp <= self.limit()
+                        && self.partition((topic, chunk.partition)).is_none()
+                }) {
+                    let saved = self.topics.entry(topic.to_owned()).or_default();
+                    saved.config.clone_from(config);
+                    saved
+                        .partitions
+                        .resize_with(*partitions as usize, History::default);
+                }
+            }
+            Change::Reset { partition, .. } | Change::Gap { partition, .. } => {
+                if let Some(history) = self.open(topic, *partition) {
+                    history.closed = history.expected <= history.end;
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Writes the records of a partition into files of the archive.
+
+use anyhow::Result;
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+
+use crate::archive::{Archive, Stored, sha256};
+use crate::avro::Writer;
+use crate::point::{File, Partition};
+use crate::{Record, runs};
+
+/// A file is ended when it has this size, and a run that is killed loses no more than that.
+const FILE: usize = 8 << 20;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Encoding {
+    /// Of the compression.
+    level: u32,
+    salt: Option<u64>,
+}
+
+impl Encoding {
+    /// The same records give the same file, which concurrent runs then share.
+    pub fn repeatable(level: u32) -> Self {
+        Self { level, salt: None }
+    }
+
+    /// No file gets the name of one that a prune is about to delete.
+    pub fn unique(level: u32) -> Self {
+        Self {
+            level,
+            salt: Some(runs::random()),
+        }
+    }
+}
+
+/// A file that grows.
+pub(crate) struct Draft {
+    from: u64,
+    pub next: u64,
+    records: u64,
+    timestamp: i64,
+    encoding: Encoding,
+    writer: Writer,
+}
+
+impl Draft {
+    pub fn new((topic, partition): (&str, u32), from: u64, encoding: Encoding) -> Self {
+        let (partition, salt) = (
+            partition.to_string(),
+            encoding.salt.map(|salt| salt.to_string()),
+        );
+        let mut about = vec![("rivven.topic", topic), ("rivven.partition", &partition)];
+        about.extend(salt.as_deref().map(|salt| ("rivven.salt", salt)));
+        Self {
+            from,
+            next: from,
+            records: 0,
+            timestamp: 0,
+            encoding,
+            writer: Writer::new(&about, encoding.level),
+        }
+    }
+
+    pub fn add(&mut self, records: &[Record]) -> Result<()> {
+        for record in records {
+            self.writer.add(record)?;
+            self.next = record.offset + 1;
+            self.timestamp = record.timestamp;
+            self.records += 1;
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(File, Bytes)> {
+        let Self {
+            from,
+            next,
+            records,
+            timestamp,
+            writer,
+            ..
+        } = self;
+        let content = writer.finish()?;
+        Ok((
+            File {
+                from,
+                next,
+                records,
+                timestamp,
+                sha256: sha256(&content),
+            },
+            content,
+        ))
+    }
+}
+
+/// Files on their way into the archive, one after the other: a file is there only if those before
+/// it are.
+pub(crate) struct Uploads<'a> {
+    archive: &'a Archive,
+    of: (&'a str, u32),
+    epoch: u32,
+    files: Vec<Stored>,
+    last: Option<JoinHandle<Result<Stored>>>,
+}
+
+impl<'a> Uploads<'a> {
+    /// Continues after `files`.
+    pub fn new(archive: &'a Archive, of: (&'a str, u32), epoch: u32, files: Vec<Stored>) -> Self {
+        Self {
+            archive,
+            of,
+            epoch,
+            files,
+            last: None,
+        }
+    }
+
+    /// Returns the draft for the next records.
+    pub async fn add_if_full(&mut self, draft: Draft) -> Result<Draft> {
+        if draft.writer.size() < FILE {
+            return Ok(draft);
+        }
+        let next = Draft::new(self.of, draft.next, draft.encoding);
+        self.add(draft).await?;
+        Ok(next)
+    }
+
+    pub async fn finish(mut self, draft: Draft, (start, end): (u64, u64)) -> Result<Partition> {
+        if draft.records > 0 {
+            self.add(draft).await?;
+        }
+        self.wait().await?;
+        let mut partition = Partition {
+            epoch: self.epoch,
+            start,
+            end,
+            bytes: self.files.iter().map(|stored| stored.bytes).sum(),
+            files: self.files.into_iter().map(|stored| stored.file).collect(),
+            ..Partition::default()
+        };
+        partition.records = self.archive.before(self.of, &partition, end).await?;
+        Ok(partition)
+    }
+
+    async fn add(&mut self, draft: Draft) -> Result<()> {
+        self.wait().await?;
+        let (archive, epoch) = (self.archive.clone(), self.epoch);
+        let (topic, partition) = (self.of.0.to_owned(), self.of.1);
+        self.last = Some(tokio::spawn(async move {
+            let (file, content) = draft.finish()?;
+            let bytes = content.len() as u64;
+            archive
+                .save((&topic, partition), epoch, &file, content)
+                .await?;
+            Ok(Stored { file, bytes })
+        }));
+        Ok(())
+    }
+
+    async fn wait(&mut self) -> Result<()> {
+        if let Some(last) = self.last.take() {
+            self.files.push(last.await??);
+        }
+        Ok(())
+    }
+}

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 /// A broker that is killed when it is dropped.
 pub struct Released {
     pub address: String,
+    api: String,
     data: TempDir,
     process: Child,
 }
@@ -56,11 +57,16 @@ impl Released {
         let host = host();
         let ports = [(); 2].map(|()| TcpListener::bind((host.as_str(), 0)).unwrap());
         let [address, api] = ports.map(|port| port.local_addr().unwrap().to_string());
+        Self::start_at(data, [address, api]).await
+    }
+
+    /// Starts at the addresses of a broker that was lost, as a new pod behind the same Service does.
+    pub async fn start_at(data: TempDir, [address, api]: [String; 2]) -> Self {
         let log = File::create(data.path().join(".log")).unwrap();
         let mut process = Command::new(program("RIVVEN_RELEASED_BROKER", "broker/bin/rivvend"))
             .env("RIVVEN_NO_REQUIRE_AUTH", "true")
             .env("RIVVEN_BIND", &address)
-            .env("RIVVEN_API_BIND", api)
+            .env("RIVVEN_API_BIND", &api)
             .env("RIVVEN_DATA_DIR", data.path())
             .current_dir(data.path())
             .stdout(log.try_clone().unwrap())
@@ -78,6 +84,7 @@ impl Released {
         }
         Self {
             address,
+            api,
             data,
             process,
         }
@@ -86,7 +93,13 @@ impl Released {
     /// `kill -9`, and a new start.
     pub async fn crash(mut self) -> Self {
         self.process.kill().await.unwrap();
-        Self::start(self.data).await
+        Self::start_at(self.data, [self.address, self.api]).await
+    }
+
+    /// `kill -9`, and its data is deleted. Returns its addresses.
+    pub async fn lose(mut self) -> [String; 2] {
+        self.process.kill().await.unwrap();
+        [self.address, self.api]
     }
 
     pub async fn connect(&self) -> Broker {

@@ -1,4 +1,4 @@
-//! `docs/backup.md`, done as it is written, but for the places.
+//! `docs/rivven-backup.md`, done as it is written, but for the places.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::bucket::Bucket;
 use crate::made::{archive, records};
 use crate::released::start_on;
 
-const MANUAL: &str = include_str!("../../../docs/backup.md");
+const MANUAL: &str = include_str!("../../../docs/rivven-backup.md");
 const PROGRAM: &str = env!("CARGO_BIN_EXE_rivven-backup");
 
 /// What stands in the manual in this language, block by block.
@@ -146,4 +146,37 @@ async fn the_manual_works_as_it_is_written() {
     let there = second.everything().await;
     assert_eq!(there[&("orders-restored".to_owned(), 0)].1.len(), 300);
     assert_eq!(commands.next(), None, "all commands were run");
+}
+
+#[tokio::test]
+async fn the_manual_follows_rebuilds_and_compares() {
+    let (bucket, broker, data) = (
+        Bucket::start().await,
+        crate::cli::shop().await,
+        tempdir().unwrap(),
+    );
+    let [follow, rebuild, compare] = blocks("sh").try_into().unwrap();
+    let live = ("rivven-orders:9292", broker.address.as_str());
+    let wait =
+        "until rivven-backup verify --source s3://BUCKET/orders; do kill -0 $!; sleep 0.1; done";
+    shell(
+        &format!("{} & {wait}; kill $!; wait $!", follow.trim()),
+        &bucket,
+        &[live],
+    )
+    .await;
+    shell(
+        &rebuild,
+        &bucket,
+        &[("/data", data.path().to_str().unwrap())],
+    )
+    .await;
+    let copy = Released::start(data).await;
+    let said = shell(
+        &compare,
+        &bucket,
+        &[live, ("rivven-copy:9292", &copy.address)],
+    )
+    .await;
+    assert!(said.contains("5 records in 2 topics are equal"), "{said}");
 }

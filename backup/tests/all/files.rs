@@ -24,7 +24,7 @@ use crate::made::{self, add, archive, records};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_rivven-backup");
 
 /// The files below a folder that end so.
-fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
+pub fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
     let Ok(list) = fs::read_dir(folder) else {
         return Vec::new();
     };

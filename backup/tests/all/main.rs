@@ -13,10 +13,17 @@
 
 mod broker;
 mod bucket;
+mod campaign;
+mod cli;
+mod concurrent;
+mod continuous;
 mod cut;
 mod documents;
+mod encrypted;
 mod files;
 mod losses;
 mod made;
+mod mistakes;
 mod others;
+mod rebuilds;
 mod released;

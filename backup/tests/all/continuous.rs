@@ -1,0 +1,300 @@
+//! The follower, and restores to any moment.
+
+use std::fs;
+
+use hyper::StatusCode;
+use serde_json::Value;
+use tempfile::tempdir;
+
+use crate::broker::Released;
+use crate::bucket::{self, Bucket};
+use crate::cli::{Follower, Site, publish, shop, until_now};
+
+pub async fn followed_shop() -> (Site, Released, Follower) {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "").await.ok();
+    let follower = site.follow(&broker.address, 1).await;
+    (site, broker, follower)
+}
+
+async fn committed(broker: &Released, topic: &str) -> Option<u64> {
+    broker
+        .connect()
+        .await
+        .committed("billing", topic, 0)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn every_moment_is_restored_exactly_before_and_after_compaction() {
+    let (site, broker, follower) = followed_shop().await;
+    let (mut client, mut moments) = (broker.client().await, Vec::new());
+    let mut note = async |offset: Option<u64>| {
+        moments.push((until_now().await, broker.everything().await, offset))
+    };
+    for topic in ["orders", "orders", "payments", "short-lived", "orders"] {
+        publish(&broker, topic, 3).await;
+        note(None).await;
+    }
+    client
+        .commit_offset("billing", "orders", 0, 7)
+        .await
+        .unwrap();
+    publish(&broker, "payments", 2).await;
+    follower.caught_up().await;
+    note(Some(7)).await;
+    client.delete_topic("short-lived").await.unwrap();
+    client.delete_records("payments", &[(0, 6)]).await.unwrap();
+    client
+        .commit_offset("billing", "orders", 0, 9)
+        .await
+        .unwrap();
+    publish(&broker, "orders", 1).await;
+    follower.caught_up().await;
+    note(Some(9)).await;
+    moments.push((String::new(), broker.everything().await, Some(9)));
+    assert!(site.read("list").await.stdout.contains("continuous backup"));
+
+    for _ in 0..2 {
+        for (until, everything, offset) in &moments {
+            let copy = site.restored(until).await;
+            assert_eq!(copy.everything().await, *everything, "{until}");
+            assert_eq!(committed(&copy, "orders").await, *offset, "{until}");
+        }
+        site.read("verify").await.ok();
+        assert!(site.create(&broker, "--keep-last 1").await.ok()["notPruned"].is_null());
+        assert!(site.files(".step").is_empty());
+    }
+    assert!(
+        site.files(".compacted").is_empty(),
+        "it expires with its restore point"
+    );
+    publish(&broker, "orders", 1).await;
+    follower.caught_up().await;
+    assert_eq!(
+        site.restored("").await.everything().await,
+        broker.everything().await
+    );
+}
+
+#[tokio::test]
+async fn a_moment_between_restore_points_needs_no_follower() {
+    let (site, broker, mut moments) = (Site::new(), shop().await, Vec::new());
+    for topic in ["orders", "new", "orders"] {
+        publish(&broker, topic, 2).await;
+        moments.push((until_now().await, broker.everything().await));
+        publish(&broker, topic, 2).await;
+        site.create(&broker, "").await.ok();
+    }
+    for (until, everything) in moments {
+        assert_eq!(site.restored(&until).await.everything().await, everything);
+    }
+    site.volume("--until 2001-01-01T00:00:00Z")
+        .await
+        .1
+        .fails(1, "no saved record is that old");
+}
+
+#[tokio::test]
+async fn a_deleted_topic_is_restored_into_the_followed_broker_and_the_restore_resumes() {
+    let (site, broker, follower) = followed_shop().await;
+    publish(&broker, "orders", 2).await;
+    let part = until_now().await;
+    publish(&broker, "orders", 2).await;
+    broker
+        .connect()
+        .await
+        .commit("billing", "orders", 0, 6)
+        .await
+        .unwrap();
+    publish(&broker, "orders", 2).await;
+    follower.caught_up().await;
+    let all = until_now().await;
+    broker.client().await.delete_topic("orders").await.unwrap();
+    for (until, there, written) in [(part, 0, 5), (all, 5, 4)] {
+        follower.caught_up().await;
+        let restore = format!(
+            "restore --target {} --topics orders --rename orders=copy {until}",
+            broker.address
+        );
+        let result = site.read(&restore).await.ok();
+        assert!(
+            result["there"] == there && result["written"] == written,
+            "{result}"
+        );
+    }
+    assert_eq!(committed(&broker, "copy").await, Some(6));
+}
+
+#[tokio::test]
+async fn nothing_is_written_while_nobody_publishes() {
+    let (site, broker, follower) = followed_shop().await;
+    publish(&broker, "orders", 1).await;
+    let (before, files) = (follower.caught_up().await, site.files(""));
+    publish(&broker, rivven_fsm::cluster::canary::PREFIX, 1).await;
+    broker
+        .connect()
+        .await
+        .commit("billing", "orders", 0, 1)
+        .await
+        .unwrap();
+    let broker = broker.crash().await;
+    follower.caught_up().await;
+    follower.stop().await;
+    let after = site.follow(&broker.address, 1).await.caught_up().await;
+    assert_eq!(after["recoverableUntil"], before["recoverableUntil"]);
+    assert!(after["error"].is_null() && after["diverged"].is_null());
+    assert_eq!(site.files(""), files);
+}
+
+#[tokio::test]
+async fn a_follower_begins_an_archive_and_saves_the_last_records_when_it_is_stopped() {
+    let (site, broker) = (Site::new(), shop().await);
+    let follower = site.follow(&broker.address, 3600).await;
+    follower
+        .wait(|status| status["recoverableUntil"].is_string())
+        .await;
+    publish(&broker, "orders", 4).await;
+    follower.stop().await;
+    assert_eq!(site.volume("").await.1.ok()["records"], 9);
+}
+
+#[tokio::test]
+async fn two_followers_and_scheduled_backups_save_each_record_once() {
+    let (site, broker, first) = followed_shop().await;
+    let mut second = site.follow(&broker.address, 1).await;
+    for round in 0..4 {
+        let load = async {
+            loop {
+                publish(&broker, "orders", 5).await;
+            }
+        };
+        let work = async {
+            if round % 2 == 1 {
+                assert!(site.create(&broker, "--keep-last 1").await.ok()["protected"].is_null());
+            }
+            second.caught_up().await;
+        };
+        tokio::select! { () = load => {}, () = work => {} }
+        second.kill().await;
+        second = site.follow(&broker.address, 1).await;
+    }
+    let broker = broker.crash().await;
+    assert!(first.caught_up().await["diverged"].is_null());
+    assert!(site.restored("").await.everything().await == broker.everything().await);
+    site.read("verify").await.ok();
+}
+
+#[tokio::test]
+async fn records_that_were_read_outlast_a_failing_store_and_the_broker() {
+    let (site, broker, follower) = followed_shop().await;
+    follower.caught_up().await;
+    let obstacle = site.path().join("journal/nightly");
+    fs::create_dir_all(site.path().join("journal")).unwrap();
+    fs::write(&obstacle, "").unwrap();
+    publish(&broker, "orders", 1).await;
+    let has = |status: &Value, text| status["error"].to_string().contains(text);
+    follower
+        .wait(|status| {
+            has(status, "cannot be written") && status["behindSeconds"].as_u64() > Some(1)
+        })
+        .await;
+    broker.lose().await;
+    fs::remove_file(obstacle).unwrap();
+    follower.wait(|status| has(status, "no connection")).await;
+    assert_eq!(site.volume("").await.1.ok()["records"], 6);
+}
+
+#[tokio::test]
+async fn a_bucket_holds_the_journal() {
+    let (mut site, broker, bucket) = (Site::new(), shop().await, Bucket::start().await);
+    bucket::URL.clone_into(&mut site.url);
+    site.variables.extend(bucket.variables());
+    site.create(&broker, "").await.ok();
+    let follower = site.follow(&broker.address, 1).await;
+    publish(&broker, "orders", 2).await;
+    follower.caught_up().await;
+    bucket.refuse(
+        StatusCode::FORBIDDEN,
+        "<Error><Code>QuotaExceeded</Code></Error>",
+    );
+    publish(&broker, "orders", 1).await;
+    follower
+        .wait(|status| status["error"].to_string().contains("QuotaExceeded"))
+        .await;
+    assert_eq!(site.volume("").await.1.ok()["records"], 7);
+}
+
+#[tokio::test]
+async fn a_broker_that_gives_offsets_out_again_begins_a_new_epoch() {
+    let (mut site, mut broker, follower) = followed_shop().await;
+    // The second loss follows a confirmed one without a backup in between.
+    for written in [20, 1] {
+        publish(&broker, "orders", 2).await;
+        follower.caught_up().await;
+        let before = broker.everything().await;
+        broker = Released::start_at(tempdir().unwrap(), broker.lose().await).await;
+        publish(&broker, "orders", written).await;
+        let status = follower.caught_up().await;
+        let (_, rest) = status["diverged"]
+            .as_str()
+            .unwrap()
+            .split_once("until ")
+            .unwrap();
+        let until = format!("--until {}", rest.split(' ').next().unwrap());
+        let point = site.points().await.pop().unwrap();
+        if written == 1 {
+            for _ in 0..3 {
+                assert_eq!(
+                    site.create(&broker, "--keep-last 1").await.ok()["protected"],
+                    serde_json::json!([point])
+                );
+            }
+        }
+        assert_eq!(site.restored(&until).await.everything().await, before);
+        assert_eq!(
+            site.restored("").await.everything().await,
+            broker.everything().await
+        );
+        site.volume("--rebuild").await.1.fails(4, &point);
+        site.set("RIVVEN_BACKUP_CONFIRM_LOSS", &point);
+        let confirming = site.follow(&broker.address, 1).await;
+        follower.wait(|status| status["diverged"].is_null()).await;
+        confirming.kill().await;
+    }
+}
+
+#[tokio::test]
+async fn damage_in_the_journal_is_reported_and_saved_again() {
+    let (site, broker, follower) = followed_shop().await;
+    for topic in ["orders", "payments", "orders"] {
+        publish(&broker, topic, 1).await;
+        follower.caught_up().await;
+    }
+    follower.kill().await;
+    let file = site.files(".step").remove(1);
+    let (name, intact) = (
+        file.file_name().unwrap().to_str().unwrap(),
+        fs::read(&file).unwrap(),
+    );
+    for place in [0, intact.len() - 20] {
+        let mut content = intact.clone();
+        content[place] ^= 1;
+        fs::write(&file, content).unwrap();
+        site.read("verify").await.fails(1, name);
+        site.volume("").await.1.fails(1, name);
+    }
+    fs::remove_file(file).unwrap();
+    site.read("verify").await.fails(1, "is missing");
+    let message = site.volume("").await.1.fails(1, "is missing");
+    site.volume(&message[message.find("--until").unwrap()..])
+        .await
+        .1
+        .ok();
+    site.follow(&broker.address, 1).await.caught_up().await;
+    assert_eq!(
+        site.restored("").await.everything().await,
+        broker.everything().await
+    );
+}

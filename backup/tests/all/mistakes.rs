@@ -1,0 +1,221 @@
+//! Common mistakes and unusual brokers damage no archive, and are reported.
+
+use std::fs;
+use std::time::SystemTime;
+
+use chrono::{Duration, Utc};
+use rivven_backup::Record;
+use rivven_backup::point::Groups;
+use tempfile::tempdir;
+
+use crate::broker::Released;
+use crate::cli::{Site, broker_with, publish, shop};
+use crate::made::{add, record, records};
+
+#[tokio::test]
+async fn a_second_cluster_is_refused_until_the_archive_is_handed_over() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "").await.ok();
+    let files = site.files("");
+    for more in ["", "--take-over uid-3"] {
+        let refused = site
+            .create(&broker, &format!("--cluster-uid uid-2 {more}"))
+            .await;
+        let message = refused.fails(3, "rivven.io/take-over-archive=uid-1");
+        assert!(message.contains("shop/orders") && message.contains("another path"));
+    }
+    site.volume("--cluster-uid uid-2").await.1.ok();
+    site.volume("--cluster-uid uid-2 --rebuild")
+        .await
+        .1
+        .fails(3, "shop/orders");
+    site.read("prune --cluster-uid uid-2 --keep-last 1")
+        .await
+        .fails(3, "shop/orders");
+    assert_eq!(site.files(""), files);
+
+    let follower = site.follow(&broker.address, 1).await;
+    follower.caught_up().await;
+    site.create(&broker, "--cluster-uid uid-2 --take-over uid-1")
+        .await
+        .ok();
+    site.create(&broker, "").await.fails(3, "uid-2");
+    site.create(&broker, "--cluster-uid uid-3 --take-over uid-1")
+        .await
+        .fails(3, "uid-2");
+    publish(&broker, "orders", 1).await;
+    follower
+        .wait(|status| status["error"].to_string().contains("another cluster"))
+        .await;
+    assert!(site.files(".step").is_empty());
+}
+
+#[tokio::test]
+async fn without_a_uid_another_cluster_is_recognized_by_its_records() {
+    let (production, staging) = (shop().await, Released::start(tempdir().unwrap()).await);
+    publish(&staging, "orders", 1).await;
+    for (first, owner) in [
+        ("", production.address.as_str()),
+        ("--cluster-uid uid-1", "uid-1"),
+    ] {
+        let (site, take_over) = (Site::anonymous(), format!("--take-over {owner}"));
+        site.create(&production, first).await.ok();
+        site.create(&production, "").await.ok();
+        site.create(&staging, "").await.fails(3, &take_over);
+        assert!(site.create(&staging, &take_over).await.ok()["protected"].is_array());
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_deletes_only_its_own_restore_points() {
+    let broker = shop().await;
+    for (site, hourly) in [
+        (Site::new(), "--backup-name hourly --topics orders"),
+        (Site::anonymous(), ""),
+    ] {
+        let nightly = site.create(&broker, "--keep-days 90").await.ok();
+        for _ in 0..3 {
+            publish(&broker, "orders", 1).await;
+            let hourly = site
+                .create(&broker, &format!("{hourly} --keep-last 1"))
+                .await
+                .ok();
+            assert_eq!(
+                site.points().await,
+                [nightly["point"].clone(), hourly["point"].clone()]
+            );
+        }
+        site.read("verify").await.ok();
+        assert_eq!(site.files(".avro").len(), 3);
+        assert_eq!(
+            site.restored("").await.everything().await,
+            broker.everything().await
+        );
+    }
+}
+
+#[tokio::test]
+async fn restore_points_of_an_earlier_release_stay_until_no_schedule_wants_them() {
+    let (site, broker) = (Site::new(), shop().await);
+    let mut old = Vec::new();
+    for days in [100, 50] {
+        let time = Utc::now() - Duration::days(days);
+        old.push(
+            add(
+                &site.archive(),
+                &[("orders", vec![records(0..3)])],
+                Groups::new(),
+                9,
+                time,
+            )
+            .await,
+        );
+    }
+    let hourly = "--backup-name hourly --keep-last 1";
+    site.create(&broker, hourly).await.ok();
+    site.create(&broker, "--keep-days 90").await.ok();
+    assert!(site.points().await.starts_with(&old));
+    fs::File::open(&site.files(".owner")[0])
+        .unwrap()
+        .set_modified(SystemTime::UNIX_EPOCH)
+        .unwrap();
+    site.create(&broker, hourly).await.ok();
+    assert_eq!(site.points().await[0], old[1]);
+
+    let between = (Utc::now() - Duration::days(20)).to_rfc3339();
+    assert_eq!(
+        site.volume(&format!("--point {between}")).await.1.ok()["point"],
+        old[1]
+    );
+    site.volume("--point 2001-01-01T00:00:00Z")
+        .await
+        .1
+        .fails(1, "has no restore point");
+}
+
+#[tokio::test]
+async fn a_misspelled_topic_fails_the_backup_but_the_others_are_saved() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "--topics orders,payments,future-*")
+        .await
+        .ok();
+    site.create(&broker, "--topics ordres*")
+        .await
+        .fails(1, "no topic ordres*");
+    site.create(&broker, "--topics orders,paymnets --keep-last 1")
+        .await
+        .fails(1, "no topic paymnets");
+    assert_eq!(site.points().await.len(), 3);
+    assert_eq!(site.volume("").await.1.ok()["records"], 3);
+    site.volume("--topics orders,paymnets")
+        .await
+        .1
+        .fails(1, "no topic paymnets");
+}
+
+#[tokio::test]
+async fn a_large_record_never_ends_a_partition() {
+    let sized = |offset| {
+        let size = match offset {
+            900 => 8 << 20,
+            905 => 10 << 20,
+            _ => 4000,
+        };
+        Record {
+            value: vec![b'x'; size].into(),
+            ..record(offset)
+        }
+    };
+    let broker = broker_with(
+        &[("orders", vec![(0..911).map(sized).collect()])],
+        Groups::new(),
+    )
+    .await;
+    let result = Site::new().create(&broker, "").await.ok();
+    assert_eq!(result["records"], 910);
+    assert!(
+        result["incomplete"]
+            .to_string()
+            .contains("[905] of orders/0"),
+        "{result}"
+    );
+}
+
+#[tokio::test]
+async fn more_than_ten_thousand_groups_are_saved() {
+    let group = |number| {
+        (
+            format!("g{number}"),
+            [("orders".to_owned(), [(0, 1)].into())].into(),
+        )
+    };
+    let groups: Groups = (0..10_001).map(group).collect();
+    let (site, broker) = (
+        Site::new(),
+        broker_with(&[("orders", vec![records(0..3)])], groups.clone()).await,
+    );
+    assert!(site.create(&broker, "").await.ok()["incomplete"].is_null());
+    assert!(site.archive().point(None).await.unwrap().groups == groups);
+}
+
+#[tokio::test]
+async fn a_backup_counts_if_pruning_fails() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "").await.ok();
+    fs::write(&site.files(".json")[0], "damaged").unwrap();
+    let result = site.create(&broker, "--keep-last 2").await.ok();
+    assert_eq!(result["records"], 5);
+    assert!(
+        result["notPruned"].to_string().contains("is damaged"),
+        "{result}"
+    );
+}
+
+#[tokio::test]
+async fn a_failure_begins_with_its_cause() {
+    let (site, [address, _]) = (Site::new(), shop().await.lose().await);
+    let failed = site
+        .run(&format!("create --broker {address} --output {}", site.url))
+        .await;
+    assert!(failed.fails(1, &address).starts_with("Connection refused"));
+}

@@ -60,7 +60,14 @@ impl Writer {
 
     /// Adds a record.
     pub fn add(&mut self, record: &Record) -> Result<()> {
+        self.encode(record)?;
+        self.end_full_block()
+    }
+
+    fn encode(&mut self, record: &Record) -> Result<()> {
         let block = &mut self.block;
+        // With room for the other fields, or a large value would be copied again to append them.
+        block.reserve(record.value.len() + 1024);
         put_long(block, record.offset.try_into()?);
         put_long(block, record.timestamp);
         put_long(block, record.key.is_some().into());
@@ -77,6 +84,10 @@ impl Writer {
         }
         put_long(block, 0);
         self.in_block += 1;
+        Ok(())
+    }
+
+    fn end_full_block(&mut self) -> Result<()> {
         if self.block.len() >= BLOCK {
             self.end_block()
         } else {
@@ -88,17 +99,20 @@ impl Writer {
         if self.in_block == 0 {
             return Ok(());
         }
-        let packed = if self.level == Compression::none() {
-            std::mem::take(&mut self.block)
-        } else {
-            let mut encoder =
-                DeflateEncoder::new(Vec::with_capacity(self.block.len() / 2), self.level);
-            encoder.write_all(&self.block)?;
-            self.block.clear();
-            encoder.finish()?
-        };
         put_long(&mut self.file, self.in_block);
-        put_bytes(&mut self.file, &packed);
+        // Compressed in place, with its length inserted afterwards: a block may have 10 MiB.
+        let begin = self.file.len();
+        if self.level == Compression::none() {
+            self.file.extend(&self.block);
+        } else {
+            let mut encoder = DeflateEncoder::new(&mut self.file, self.level);
+            encoder.write_all(&self.block)?;
+            encoder.finish()?;
+        }
+        self.block.clear();
+        let mut length = Vec::new();
+        put_length(&mut length, self.file.len() - begin);
+        self.file.splice(begin..begin, length);
         self.file.extend(self.mark);
         self.in_block = 0;
         Ok(())
@@ -119,10 +133,16 @@ impl Writer {
 /// Compressed blocks alone. For a few records, the header would be most of a file.
 pub(crate) fn without_header(records: Vec<Record>) -> Result<Bytes> {
     let mut writer = Writer::new(&[], 1);
-    writer.file.clear();
+    // Growing step by step would need the memory several times. Deflate can add an eighth.
+    let values: usize = records.iter().map(|record| record.value.len()).sum();
+    writer.file = Vec::with_capacity(values + values / 8);
     for record in records {
-        writer.add(&record)?;
+        writer.encode(&record)?;
+        drop(record);
+        writer.end_full_block()?;
     }
+    writer.end_block()?;
+    writer.file.shrink_to_fit();
     writer.finish()
 }
 

@@ -32,7 +32,8 @@ pub(crate) async fn compact(archive: &Archive, backup: Option<&str>) -> Result<(
     let (mut rest, mut previous) = (&entries[..], None::<Manifest>);
     for name in names {
         // The points of another schedule may expire before this journal does.
-        let own = |manifest: &Manifest| manifest.notes.backup.as_deref() == backup;
+        let own =
+            |manifest: &Manifest| manifest.legacy || manifest.notes.backup.as_deref() == backup;
         let Some(next) = Manifest::read_intact(archive, &name).await?.filter(own) else {
             continue;
         };

@@ -123,11 +123,11 @@ pub(crate) async fn run(
         }
     }
     bail!(
-        "files of the archive were deleted during each of {ATTEMPTS} attempts: check what else deletes there"
+        "the archive changed during each of {ATTEMPTS} attempts: check what else writes or deletes there"
     )
 }
 
-/// `None`: another run interfered, and no restore point is left of it.
+/// `None`: another run interfered, and it must be repeated.
 async fn attempt(
     broker: &mut Broker,
     archive: &Archive,
@@ -139,6 +139,7 @@ async fn attempt(
         identity,
         keep,
     } = *options;
+    let points = archive.points().await?;
     let saved = State::newest(archive).await?;
     let being_deleted = runs::being_deleted(archive).await?;
     let mut stored = archive.files().await?;
@@ -232,10 +233,13 @@ async fn attempt(
     // A run that outlasted a rebuild knows nothing of its gaps, and may have records from within them.
     let mut is_rebuilt = false;
     journal::changes_after(archive, saved.newest, |_, change| {
-        is_rebuilt |= matches!(change, Change::Gap { .. })
+        is_rebuilt |= matches!(change, Change::Gap { .. });
     })
     .await?;
-    if is_rebuilt || !manifest.commit(archive).await? {
+    if is_rebuilt
+        || !manifest.commit(archive).await?
+        || !manifest.is_in_order(archive, &points).await?
+    {
         return Ok(None);
     }
     let mut created = summary(&manifest, run.new_records);

@@ -147,6 +147,22 @@ impl Manifest {
         Ok(is_whole)
     }
 
+    /// Whether it sorts among the restore points of concurrent runs as its place in the journal does.
+    /// Otherwise the newest point may need records that were dropped from the journal for an older one.
+    pub async fn is_in_order(&self, archive: &Archive, known_before: &[String]) -> Result<bool> {
+        let own = self.point.name();
+        for name in archive.points().await? {
+            if name != own
+                && !known_before.contains(&name)
+                && let Some(other) = Self::read_intact(archive, &name).await?
+                && other.notes.journal.cmp(&self.notes.journal) == own.cmp(&name)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Whether all its files exist, and none is about to be deleted.
     pub async fn is_whole(&self, archive: &Archive) -> Result<bool> {
         let mut missing: BTreeSet<_> = self.files().collect();

@@ -55,7 +55,10 @@ fn host() -> String {
 impl Released {
     pub async fn start(data: TempDir) -> Self {
         let host = host();
-        let ports = [(); 2].map(|()| TcpListener::bind((host.as_str(), 0)).unwrap());
+        // Below the ports that the kernel hands out, so that nobody gets them while the broker is down.
+        let mut free =
+            (21_300..22_000).filter_map(|port| TcpListener::bind((host.as_str(), port)).ok());
+        let ports = [(); 2].map(|()| free.next().unwrap());
         let [address, api] = ports.map(|port| port.local_addr().unwrap().to_string());
         Self::start_at(data, [address, api]).await
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chrono::{DateTime, SubsecRound, Utc};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
+use hyper::header::{AUTHORIZATION, CONTENT_RANGE, ETAG, IF_NONE_MATCH, LAST_MODIFIED, RANGE};
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -131,6 +131,17 @@ impl Bucket {
             .header(ETAG, "\"1\"")
             .header("x-goog-generation", "1")
             .header(LAST_MODIFIED, modified.format(HTTP_DATE).to_string());
+        if let Some(range) = head.headers.get(RANGE).filter(|_| status == StatusCode::OK) {
+            let (first, last) = range.to_str().unwrap()["bytes=".len()..]
+                .split_once('-')
+                .unwrap();
+            let part = content.slice(first.parse::<usize>().unwrap()..=last.parse().unwrap());
+            let answer = answer.status(StatusCode::PARTIAL_CONTENT).header(
+                CONTENT_RANGE,
+                format!("bytes {first}-{last}/{}", content.len()),
+            );
+            return answer.body(part.into()).unwrap();
+        }
         answer.body(content.into()).unwrap()
     }
 }

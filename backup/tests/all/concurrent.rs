@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::broker::Released;
 use crate::cli::{Site, broker_with, publish, shop, signal};
-use crate::made::{noise, records};
+use crate::made::{add, noise, records};
 
 #[tokio::test]
 async fn schedules_that_start_together_each_get_a_whole_restore_point() {
@@ -117,4 +117,19 @@ async fn a_backup_that_outlasts_a_rebuild_causes_no_false_loss() {
         result["gaps"] == 0 && result["protected"].is_null(),
         "{result}"
     );
+}
+
+#[tokio::test]
+async fn a_slow_backup_that_gets_the_later_name_hides_no_record() {
+    let site = Site::new();
+    // After this point, runs compete for the next name as if they began in the same second.
+    let soon = chrono::Utc::now() + Duration::from_mins(4);
+    add(&site.archive(), &[], Groups::new(), 1, soon).await;
+    let (broker, mut slow) = stalled_backup(&site).await;
+    publish(&broker, "audit", 1).await;
+    site.follow(&broker.address, 1).await.caught_up().await;
+    site.create(&broker, "").await.ok();
+    signal(&slow, "CONT").await;
+    assert!(slow.wait().await.unwrap().success());
+    assert_eq!(site.volume("--topics audit").await.1.ok()["records"], 4);
 }

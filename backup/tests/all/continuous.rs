@@ -9,6 +9,7 @@ use tempfile::tempdir;
 use crate::broker::Released;
 use crate::bucket::{self, Bucket};
 use crate::cli::{Follower, Site, publish, shop, until_now};
+use crate::made::noise;
 
 pub async fn followed_shop() -> (Site, Released, Follower) {
     let (site, broker) = (Site::new(), shop().await);
@@ -31,7 +32,7 @@ async fn every_moment_is_restored_exactly_before_and_after_compaction() {
     let (site, broker, follower) = followed_shop().await;
     let (mut client, mut moments) = (broker.client().await, Vec::new());
     let mut note = async |offset: Option<u64>| {
-        moments.push((until_now().await, broker.everything().await, offset))
+        moments.push((until_now().await, broker.everything().await, offset));
     };
     for topic in ["orders", "orders", "payments", "short-lived", "orders"] {
         publish(&broker, topic, 3).await;
@@ -132,7 +133,7 @@ async fn nothing_is_written_while_nobody_publishes() {
     let (site, broker, follower) = followed_shop().await;
     publish(&broker, "orders", 1).await;
     let (before, files) = (follower.caught_up().await, site.files(""));
-    publish(&broker, rivven_fsm::cluster::canary::PREFIX, 1).await;
+    publish(&broker, &rivven_fsm::cluster::canary::topic("uid-1"), 1).await;
     broker
         .connect()
         .await
@@ -213,7 +214,20 @@ async fn a_bucket_holds_the_journal() {
     site.variables.extend(bucket.variables());
     site.create(&broker, "").await.ok();
     let follower = site.follow(&broker.address, 1).await;
-    publish(&broker, "orders", 2).await;
+    // Large enough to be read in parts.
+    let large = vec![
+        rivven_backup::Record {
+            value: (0..5).flat_map(|seed| noise(seed).value).collect(),
+            ..noise(0)
+        };
+        2
+    ];
+    broker
+        .connect()
+        .await
+        .publish("orders", 0, large)
+        .await
+        .unwrap();
     follower.caught_up().await;
     bucket.refuse(
         StatusCode::FORBIDDEN,

@@ -60,7 +60,14 @@ impl Writer {
 
     /// Adds a record.
     pub fn add(&mut self, record: &Record) -> Result<()> {
+        self.encode(record)?;
+        self.end_full_block()
+    }
+
+    fn encode(&mut self, record: &Record) -> Result<()> {
         let block = &mut self.block;
+        // With room for the other fields, or a large value would be copied again to append them.
+        block.reserve(record.value.len() + 1024);
         put_long(block, record.offset.try_into()?);
         put_long(block, record.timestamp);
         put_long(block, record.key.is_some().into());
@@ -77,6 +84,10 @@ impl Writer {
         }
         put_long(block, 0);
         self.in_block += 1;
+        Ok(())
+    }
+
+    fn end_full_block(&mut self) -> Result<()> {
         if self.block.len() >= BLOCK {
             self.end_block()
         } else {
@@ -88,17 +99,20 @@ impl Writer {
         if self.in_block == 0 {
             return Ok(());
         }
-        let packed = if self.level == Compression::none() {
-            std::mem::take(&mut self.block)
-        } else {
-            let mut encoder =
-                DeflateEncoder::new(Vec::with_capacity(self.block.len() / 2), self.level);
-            encoder.write_all(&self.block)?;
-            self.block.clear();
-            encoder.finish()?
-        };
         put_long(&mut self.file, self.in_block);
-        put_bytes(&mut self.file, &packed);
+        // Compressed in place, with its length inserted afterwards: a block may have 10 MiB.
+        let begin = self.file.len();
+        if self.level == Compression::none() {
+            self.file.extend(&self.block);
+        } else {
+            let mut encoder = DeflateEncoder::new(&mut self.file, self.level);
+            encoder.write_all(&self.block)?;
+            encoder.finish()?;
+        }
+        self.block.clear();
+        let mut length = Vec::new();
+        put_length(&mut length, self.file.len() - begin);
+        self.file.splice(begin..begin, length);
         self.file.extend(self.mark);
         self.in_block = 0;
         Ok(())
@@ -114,6 +128,22 @@ impl Writer {
         self.end_block()?;
         Ok(self.file.into())
     }
+}
+
+/// Compressed blocks alone. For a few records, the header would be most of a file.
+pub(crate) fn without_header(records: Vec<Record>) -> Result<Bytes> {
+    let mut writer = Writer::new(&[], 1);
+    // Growing step by step would need the memory several times. Deflate can add an eighth.
+    let values: usize = records.iter().map(|record| record.value.len()).sum();
+    writer.file = Vec::with_capacity(values + values / 8);
+    for record in records {
+        writer.encode(&record)?;
+        drop(record);
+        writer.end_full_block()?;
+    }
+    writer.end_block()?;
+    writer.file.shrink_to_fit();
+    writer.finish()
 }
 
 /// The records of a file, block by block.
@@ -136,6 +166,16 @@ impl Blocks {
         ensure!(get_long(&mut file)? == 0, "its header has another form");
         let mark = take(&mut file, 16)?;
         Ok(Self { file, packed, mark })
+    }
+
+    /// Reads what [`without_header`] wrote.
+    pub(crate) fn without_header(file: Bytes) -> Self {
+        let mark = file.slice(file.len().saturating_sub(16)..);
+        Self {
+            file,
+            packed: true,
+            mark,
+        }
     }
 
     fn read(&mut self) -> Result<Vec<Record>> {
@@ -231,13 +271,18 @@ fn take(from: &mut Bytes, length: usize) -> Result<Bytes> {
 }
 
 fn get_long(from: &mut Bytes) -> Result<i64> {
+    let number = get_varint(from)?;
+    Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
+}
+
+pub(crate) fn get_varint(from: &mut impl Buf) -> Result<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        ensure!(!from.is_empty(), "it ends too early");
+        ensure!(from.has_remaining(), "it ends too early");
         let byte = from.get_u8();
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+            return Ok(number);
         }
     }
     bail!("a number has no end")

@@ -1,4 +1,4 @@
-//! The Rivven operator: observe, decide, execute. See `docs/architecture.md`.
+//! The Rivven operator: observe, decide, execute. See `docs/dev/architecture.md`.
 
 pub mod api;
 pub mod backup;

@@ -155,7 +155,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
             tokio::select! {
                 () = operate(client, kubelets, &args, leadership.clone(), &health, metrics, &stop) => {}
                 () = leadership.lost() => {
-                    error!("the lease was lost; exiting, as what is in the queues was decided as leader");
+                    error!("the lease was lost; exiting, because queued work is valid only for the leader");
                     return Err("the lease was lost".into());
                 }
             }
@@ -174,7 +174,7 @@ async fn check_crds(client: &Client) -> Result<(), Failure> {
         Err(kube::Error::Api(status)) if status.code == 404 => {
             Err("the custom resources of rivven.io/v1alpha1 are not installed: rivven-operator crd | kubectl apply --server-side -f -".into())
         }
-        Err(error) => Err(format!("the API server cannot be asked: {}", cause(&error)).into()),
+        Err(error) => Err(format!("the API server cannot be queried: {}", cause(&error)).into()),
     }
 }
 
@@ -235,6 +235,6 @@ async fn operate(
     };
     let work = controllers::run(client, scopes, health, stop, context);
     if stop.drain(DRAIN, work).await.is_none() {
-        error!("work was still going on; what is left is decided anew by the next leader");
+        error!("shutting down with work in progress; the next leader continues it");
     }
 }

@@ -4,13 +4,12 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
-# The image of backups. Empty: the operator's own, which has the program for them.
+# The image for backups, restores and the TLS proxy. Empty: the operator's image.
 backupImage: ""
 
 nameOverride: ""
 fullnameOverride: ""
-# Of every object of the chart but the custom resource definitions. What clusters and connectors are made of has those of their
-# inheritedMetadata.
+# Labels of all objects of the chart except the CRDs. For objects that the operator creates, use spec.inheritedMetadata.
 commonLabels: {}
 
 # More than one needs leaderElection; the others stand by.
@@ -22,9 +21,9 @@ leaderElection: true
 watchNamespaces: []
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# How often every object is looked at again, from caches, even if nothing changed.
+# How often every object is reconciled from the caches, even if nothing changed.
 resyncSeconds: 300
-# PreferDualStack where pods have IPv6 addresses: the operator then listens on IPv6 too, which needs it in the kernel of the nodes.
+# Set PreferDualStack if pods have IPv6 addresses. The operator then also listens on IPv6, which the nodes' kernel must support.
 ipFamilyPolicy: SingleStack
 # error, warn, info, debug, trace, or directives as in RUST_LOG.
 logLevel: info
@@ -49,7 +48,7 @@ securityContext:
   runAsUser: 65532
   runAsGroup: 65532
 
-# What clusters and connectors may ask for, where teams share this Kubernetes. A * at the end stands for whatever follows.
+# What clusters and connectors may use, for Kubernetes clusters that teams share. A trailing * matches any suffix.
 allowed:
   # An Ingress for the HTTP API. Without it, the operator may not create any.
   ingress: true
@@ -60,12 +59,12 @@ allowed:
   # ServiceMonitors. Without it, the operator may not create any.
   serviceMonitors: true
   images: ["*"]
-  # Names of annotations, of whatever object.
+  # Annotation keys, on any object.
   annotations: ["*"]
   priorityClasses: ["*"]
 
 admissionPolicy:
-  # A ValidatingAdmissionPolicy that holds the operator to its own objects. auto: if Kubernetes is 1.30 or newer, the
+  # A ValidatingAdmissionPolicy that restricts the operator to its own objects. auto: if Kubernetes is 1.30 or newer, the
   # ServiceAccount is the chart's, and watchNamespaces is empty. Otherwise true or false.
   enabled: auto
   # Also refuse workloads in kube-system and in the operator's namespace, and backups and restores with annotations that
@@ -73,7 +72,7 @@ admissionPolicy:
   strict: false
 
 volumeFigures:
-  # Ask the kubelets how full the brokers' volumes are. Adds a ServiceAccount that may read their statistics, and nothing else.
+  # Read the usage of the brokers' volumes from the kubelets. Adds a ServiceAccount that may read their statistics, and nothing else.
   enabled: false
 
 serviceAccount:
@@ -103,7 +102,7 @@ metrics:
     enabled: false
     labels: {}
     interval: 30s
-  # Alerts, each with what to do.
+  # Alerts, each with a runbook link.
   prometheusRule:
     enabled: false
     labels: {}

@@ -3,20 +3,20 @@ nameOverride: ""
 # Annotations of the RivvenCluster, such as rivven.io/adopt-volumes.
 annotations: {}
 
-# The spec of the RivvenCluster, as it is. Empty fields have the defaults of its definition:
+# The spec of the RivvenCluster, passed through unchanged. For fields and defaults:
 # kubectl explain rivvencluster.spec
 cluster: {}
 
-# The cluster's topics: the spec of a RivvenTopic by its name, without clusterRef.
+# The cluster's topics: RivvenTopic specs, keyed by name, without clusterRef.
 topics: {}
 
-# The cluster's connectors: the spec of a RivvenConnect by its name, without clusterRef.
+# The cluster's connectors: RivvenConnect specs, keyed by name, without clusterRef.
 # For the worker that comes with the operator, set in each:
 #   image: ghcr.io/hupe1980/rivven-worker
 #   version: "0.1.0"
 connects: {}
 
-# `helm test` writes a record to a topic of its own and reads it back, with the operator's image.
+# `helm test` writes a record to a temporary topic and reads it back, with the operator's image.
 test:
   image:
     repository: ghcr.io/hupe1980/rivven-operator

@@ -1,11 +1,11 @@
-# Tells Argo CD how healthy clusters, topics, connects, backups and restores are. Without it, Argo CD takes each for healthy as soon as it exists.
+# Tells Argo CD how healthy clusters, topics, connects, backups and restores are. Without it, Argo CD treats each as healthy as soon as it exists.
 #
 #   kubectl patch configmap argocd-cm -n argocd --type merge --patch-file deploy/argocd/argocd-cm.yaml
 data:
   resource.customizations.health.rivven.io_RivvenCluster: &health |
     local status = obj.status or {}
     if status.observedGeneration ~= obj.metadata.generation then
-      return { status = "Progressing", message = "The operator has not looked at the newest spec yet" }
+      return { status = "Progressing", message = "The operator has not processed the newest spec yet" }
     end
     for _, condition in ipairs(status.conditions or {}) do
       if condition.type == "Stalled" and condition.status == "True" then

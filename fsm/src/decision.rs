@@ -19,42 +19,49 @@ macro_rules! condition_types {
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)+ }
             }
+
+            /// What the status `True` means.
+            pub const fn meaning(self) -> &'static str {
+                match self { $(Self::$name => concat!($($doc),+),)+ }
+            }
         }
     };
 }
 
 condition_types! {
-    /// The object does what its spec says, by observation.
+    /// The observed state matches the spec.
     Ready,
-    /// The spec is one that can be carried out; `False` names the first guard that refused it.
+    /// The spec can be applied. If False, the reason names the first check that rejected it.
     SpecAccepted,
     /// The operator has steps to run or waits for one to take effect.
     Progressing,
-    /// Something is not as it should be.
+    /// Something has failed. The object may still serve.
     Degraded,
-    /// A change will take, or takes, the object out of service, because nobody can keep it up.
+    /// A pending or running change makes records unavailable, because no other broker can serve
+    /// them.
     DowntimeExpected,
-    /// A restart of the brokers, when it suits, would bring what they lack.
+    /// The brokers' pods lack a fix that their next restart applies.
     RestartAdvised,
-    /// Access rules are in force at the broker.
+    /// The brokers enforce the topic's access rules.
     AclsApplied,
-    /// The brokers' certificate can be used, and will be for a while.
+    /// The brokers' certificate is valid and does not expire within two weeks.
     CertificateValid,
-    /// Whoever can use the brokers has to log in, or is meant to.
+    /// Clients must authenticate, or the spec states who may connect without it.
     ClientsRestricted,
-    /// Every enabled connector is one that the workers can run.
+    /// The workers can run every enabled connector.
     ConnectorsAccepted,
-    /// What Prometheus needs to find the pods is there.
+    /// The requested `ServiceMonitor` exists.
     Monitored,
-    /// Records go when their retention is over, and free their space.
+    /// Expired records are deleted, and their space is freed.
     RetentionEnforced,
     /// A volume of a broker is nearly full.
     VolumesFilling,
-    /// The operator works on the object, or waits for what may come by itself. Absent otherwise.
+    /// The operator is working on the object, or waits for something that may resolve by itself.
+    /// Absent otherwise.
     Reconciling,
-    /// The object gets no further before a person acts. Absent otherwise.
+    /// The object makes no progress without manual action. Absent otherwise.
     Stalled,
-    /// The spec in force stays within the values `allowed` of the chart. Absent if it does.
+    /// The spec in force complies with the chart's `allowed` values. Absent if it does.
     SpecAllowed,
     /// The spec contains no password or key. Absent if it contains none.
     CredentialsProtected,
@@ -70,7 +77,7 @@ condition_types! {
     ArchivePruned,
     /// A lost volume could be rebuilt. Absent if it could, or without `storage.rebuild`.
     RebuildPossible,
-    /// A rebuild could not restore the newest records. Absent once a person has acknowledged it.
+    /// A rebuild could not restore the newest records. Absent once you have acknowledged it.
     RecordsLost,
 }
 

@@ -11,20 +11,20 @@ use serde::{Deserialize, Serialize};
 /// Where an object is in its life. The conditions are the contract; the phase is their summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// Serves nothing yet, or is stopped, and waits for something the reason names.
+    /// Not serving yet, or stopped. The reason names what it waits for.
     Pending,
-    /// Its objects are applied and it is coming up for the first time.
+    /// Starting for the first time.
     Provisioning,
-    /// As the spec wants it, by observation.
+    /// The observed state matches the spec.
     Ready,
     /// Its size is changing: replicas, volumes, workers, partitions.
     Scaling,
     /// It is moving to a new revision: brokers or workers restart in order, or topic configuration
     /// is altered.
     Upgrading,
-    /// Something is not as it should be; it may still serve.
+    /// Something has failed. It may still serve.
     Degraded,
-    /// It is being deleted, in order.
+    /// It is being deleted.
     Terminating,
 }
 
@@ -264,7 +264,7 @@ pub const CLUSTER: TransitionTable = TransitionTable {
     kind: Kind::Cluster,
     edges: &[
         begin("the object is seen for the first time"),
-        edge(Pending, Provisioning, "spec accepted, prerequisites there"),
+        edge(Pending, Provisioning, "spec accepted, prerequisites met"),
         edge(
             Provisioning,
             Ready,
@@ -279,7 +279,7 @@ pub const CLUSTER: TransitionTable = TransitionTable {
         edge(Ready, Scaling, "replicas or volumes change"),
         edge(Ready, Upgrading, "a broker runs an outdated revision"),
         edge(Ready, Degraded, "a broker or a step fails"),
-        edge(Scaling, Ready, "replicas and volumes as wanted"),
+        edge(Scaling, Ready, "replicas and volumes match the spec"),
         edge(
             Scaling,
             Upgrading,
@@ -289,17 +289,21 @@ pub const CLUSTER: TransitionTable = TransitionTable {
         edge(Upgrading, Ready, "every broker at the desired revision"),
         edge(Upgrading, Scaling, "volumes or replicas take precedence"),
         edge(Upgrading, Degraded, "a broker does not come back"),
-        edge(Degraded, Ready, "healed, nothing to do"),
-        edge(Degraded, Scaling, "volumes or replicas change, or healed"),
+        edge(Degraded, Ready, "recovered, nothing to do"),
+        edge(
+            Degraded,
+            Scaling,
+            "volumes or replicas change, or recovered",
+        ),
         edge(
             Degraded,
             Upgrading,
-            "healed, and a broker runs an outdated revision",
+            "recovered, and a broker runs an outdated revision",
         ),
         edge(
             Degraded,
             Provisioning,
-            "no broker is left and all start anew",
+            "no broker is left and all start again",
         ),
         edge(Ready, Pending, "spec.stopped is set"),
         edge(Scaling, Pending, "spec.stopped is set"),
@@ -316,7 +320,7 @@ pub const CONNECT: TransitionTable = TransitionTable {
         edge(
             Pending,
             Provisioning,
-            "cluster Ready, Secrets there, spec accepted",
+            "cluster Ready, Secrets found, spec accepted",
         ),
         edge(
             Provisioning,
@@ -332,14 +336,14 @@ pub const CONNECT: TransitionTable = TransitionTable {
         edge(Ready, Scaling, "workers change"),
         edge(Ready, Upgrading, "workers move to a new revision"),
         edge(Ready, Degraded, "a worker or connector fails"),
-        edge(Scaling, Ready, "workers as wanted"),
+        edge(Scaling, Ready, "workers match the spec"),
         edge(Scaling, Upgrading, "scaled, and a worker is outdated"),
         edge(Scaling, Degraded, "a worker or connector fails"),
         edge(Upgrading, Ready, "every worker at the desired revision"),
         edge(Upgrading, Scaling, "workers change"),
         edge(Upgrading, Degraded, "a worker or connector fails"),
         edge(Degraded, Ready, "healed"),
-        edge(Degraded, Scaling, "workers change, or healed"),
+        edge(Degraded, Scaling, "workers change, or recovered"),
         edge(Degraded, Upgrading, "workers move to a new revision"),
         edge(Ready, Pending, "the cluster is stopped"),
         edge(Scaling, Pending, "the cluster is stopped"),
@@ -354,17 +358,25 @@ pub const RESTORE: TransitionTable = TransitionTable {
     edges: &[
         begin("the object is seen for the first time"),
         edge(Pending, Provisioning, "cluster Ready, spec accepted"),
-        edge(Provisioning, Ready, "every record is written, or was tried"),
+        edge(
+            Provisioning,
+            Ready,
+            "every record is written, or the dry run has finished",
+        ),
         edge(Provisioning, Degraded, "an attempt failed"),
         edge(
             Provisioning,
             Pending,
             "a prerequisite is gone before the records were written",
         ),
-        edge(Ready, Provisioning, "what was tried is done"),
-        edge(Ready, Degraded, "the same, and it fails"),
+        edge(Ready, Provisioning, "dryRun is turned off after a dry run"),
+        edge(
+            Ready,
+            Degraded,
+            "dryRun is turned off, and the restore fails",
+        ),
         edge(Degraded, Ready, "a later attempt succeeded"),
-        edge(Degraded, Provisioning, "it begins anew"),
+        edge(Degraded, Provisioning, "the restore starts again"),
     ],
 };
 
@@ -377,7 +389,7 @@ pub const TOPIC: TransitionTable = TransitionTable {
         Edge {
             from: None,
             to: Provisioning,
-            when: "the same, and nothing stands in the way",
+            when: "the object is new, and nothing blocks it",
         },
         edge(
             Pending,
@@ -387,38 +399,38 @@ pub const TOPIC: TransitionTable = TransitionTable {
         edge(
             Provisioning,
             Ready,
-            "read back from the broker and as wanted",
+            "the topic on the broker matches the spec",
         ),
         edge(Provisioning, Degraded, "the broker refuses"),
         edge(
             Provisioning,
             Pending,
-            "the cluster is gone before the topic was made",
+            "the cluster is gone before the topic was created",
         ),
         edge(Ready, Scaling, "partitions are being added"),
         edge(Ready, Upgrading, "configuration is being altered"),
         edge(
             Ready,
             Degraded,
-            "the broker refuses or cannot be asked, or the topic is not this object's to keep",
+            "the broker refuses or is unreachable, or this object does not own the topic",
         ),
-        edge(Scaling, Ready, "partitions read back as wanted"),
+        edge(Scaling, Ready, "partitions match the spec"),
         edge(
             Scaling,
             Upgrading,
-            "partitions as wanted, configuration not",
+            "partitions match the spec, configuration does not",
         ),
         edge(Scaling, Degraded, "the broker refuses"),
-        edge(Upgrading, Ready, "configuration read back as wanted"),
+        edge(Upgrading, Ready, "configuration matches the spec"),
         edge(Upgrading, Scaling, "partitions are being added"),
         edge(Upgrading, Degraded, "the broker refuses"),
-        edge(Degraded, Ready, "read back and as wanted"),
+        edge(Degraded, Ready, "the topic on the broker matches the spec"),
         edge(Degraded, Scaling, "partitions are being added"),
         edge(Degraded, Upgrading, "configuration is being altered"),
         edge(
             Degraded,
             Provisioning,
-            "the topic is missing and is made again",
+            "the topic is missing and is recreated",
         ),
         edge(Ready, Pending, "the cluster is stopped"),
         edge(Scaling, Pending, "the cluster is stopped"),

@@ -40,288 +40,287 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// The object was seen and nothing was done yet.
+    /// The operator has seen the object and has not acted yet.
     Accepted => "Nothing to do.",
-    /// Everything is as the spec wants it, by observation.
+    /// The observed state matches the spec.
     AsWanted => "Nothing to do.",
-    /// Objects are being created or brought back to what is wanted.
+    /// Objects are being created or updated.
     Applying => "Nothing to do; the message names the objects.",
     /// Brokers are starting.
-    BrokersStarting => "Wait; `kubectl get pods` shows how far they are. The condition changes when one fails.",
-    /// A broker that served is not ready.
-    BrokerNotReady => "Wait; Kubernetes starts it again, and a reason of its own follows if it cannot start.",
+    BrokersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
+    /// A broker that was serving is not ready.
+    BrokerNotReady => "Wait; Kubernetes restarts it. If it cannot start, a more specific reason follows.",
     /// A broker's pod is ready but the broker does not answer the operator.
-    BrokerSilent => "Check that the operator may reach the broker's API port 9090 and client port 9292 (NetworkPolicy, mesh).",
+    BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292 (NetworkPolicy, mesh).",
     /// Reconciliation is paused by `spec.paused`.
     Paused needs person => "Set `spec.paused` to false.",
-    /// A step failed; it is tried again with back-off.
-    StepFailed => "It is tried again on its own. If it lasts, mend what the API server or the broker names in the message: often a right that the operator lacks, or a policy of the namespace.",
+    /// A step failed. The operator retries with back-off.
+    StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
     /// An object that must be replaced is still being deleted.
-    WaitingForDeletion => "Wait; if it hangs, look for a foreign finalizer on the object that the message names.",
+    WaitingForDeletion => "Wait; if it hangs, look for another controller's finalizer on the object that the message names.",
     /// The StatefulSet controller has not yet acted on the newest template.
-    RevisionUnknown => "Wait; if it lasts, check that the Kubernetes controller manager runs.",
-    /// Another broker is down, and one disruption at a time is enough.
+    RevisionUnknown => "Wait; if it persists, check that the Kubernetes controller manager runs.",
+    /// Another broker is down, and the operator disrupts only one at a time.
     AnotherBrokerDown => "Wait; see the broker that the message names.",
-    /// The brokers are becoming one cluster.
-    Forming => "Wait; the message says how far they are.",
-    /// The voters of the cluster are not the brokers of the spec.
-    MembershipDiffers => "Wait; if it lasts, see the log of the broker that the message names.",
-    /// No broker leads the cluster, so nothing about topics can change.
-    NoLeader => "Wait for an election; if it lasts, more than half of the brokers must be up and reach each other on port 9393 and 9090.",
-    /// No broker knows of the cluster that was formed: all volumes are new or empty.
-    MembershipLost needs person => "Bring the volumes back. To begin anew without their records, delete the annotation `rivven.io/formed` of the cluster.",
-    /// What the brokers say of their partitions could not be read.
-    PartitionsUnknown => "Wait; no broker is restarted before one of them tells. If it lasts, check that the operator may reach port 9292 of the brokers (NetworkPolicy, mesh).",
-    /// The brokers do not let the operator in as a client, so it cannot see their partitions.
-    LoginRefused needs person => "Correct `username` and `password` in the Secret that `auth.scramSecretName` names, to a user of its `users.yaml` who may do everything. If `users.yaml` was wrong, delete the pod of one broker: it starts with the corrected file, and the others follow in order.",
-    /// Brokers run with another token than the Secret `rivven-NAME-auth` holds: it was deleted, and
-    /// made anew while nobody knew the former token.
-    TokenRefused needs person => "Put the former Secret back, or restart all brokers at once with the command that the message has: brokers with different tokens do not let each other in. Clients wait until they are back.",
+    /// The brokers are forming a cluster.
+    Forming => "Wait; the message shows the progress.",
+    /// The cluster's voters do not match the brokers in the spec.
+    MembershipDiffers => "Wait; if it persists, see the log of the broker that the message names.",
+    /// The cluster has no leader, so topics cannot be created or changed.
+    NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
+    /// The cluster was formed before, but no broker has its membership: all volumes are new or
+    /// empty.
+    MembershipLost needs person => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
+    /// The state of the partitions could not be read from the brokers.
+    PartitionsUnknown => "Wait; no broker is restarted until it is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
+    /// The brokers reject the operator's login, so it cannot see their partitions.
+    LoginRefused needs person => "Set `username` and `password` in the Secret that `auth.scramSecretName` names to a user in its `users.yaml` with full permissions. If `users.yaml` was wrong, delete the pod of one broker: it starts with the corrected file, and the others follow in order.",
+    /// The Secret `rivven-NAME-auth` was deleted and recreated with a new token, while brokers
+    /// still run with the old one.
+    TokenRefused needs person => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
     /// A partition has no leader: neither reads nor writes are possible.
-    PartitionOffline => "Bring the brokers back that hold the partition's in-sync replicas; the message names the partition.",
+    PartitionOffline => "Bring back the brokers that hold the partition's in-sync replicas; the message names the partition.",
     /// A replica does not hold every acknowledged record yet.
-    ReplicaOutOfSync => "Wait; if it lasts, see the log of the broker that is behind, and its disk.",
-    /// Something the operator must know could not be read.
-    Unreadable => "It is read again on its own. If it lasts, give the operator the right that the message names, or see \"Namespaces that cannot be read\" in docs/operations.md.",
-    /// The object is being deleted in order.
+    ReplicaOutOfSync => "Wait; if it persists, see the log of the broker that is behind, and its disk.",
+    /// The operator cannot read an object that it needs.
+    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names: see docs/install.md.",
+    /// The object is being deleted.
     Deleting => "Wait; the message names what is deleted next.",
 
-    /// The object could not be read as its type.
+    /// The object could not be parsed.
     Malformed needs person => "Correct the object; the message names the field. It happens when the CRD is older or newer than the operator: install the CRDs of this release.",
-    /// The spec contradicts itself or names an impossible value.
+    /// The spec has conflicting or invalid values.
     InvalidSpec needs person => "Correct the field that the message names.",
     /// A name would be too long for an object or a label.
     NameTooLong needs person => "Create the object under a shorter name.",
-    /// The spec asks for something this release of the operator does not do yet.
-    NotSupportedByOperator needs person => "Take the field out, or use a release of the operator that supports it.",
-    /// The spec asks for something that this installation of the operator does not allow.
-    NotAllowedByInstallation needs person => "Take out what the message names, or ask whoever runs the operator to allow it, by the value of its chart that the message names.",
-    /// More than one broker is asked for, and this broker version runs standalone only.
-    BrokerCannotCluster needs person => "Set `replicas: 1`. Versions from 0.1.0 on are to form clusters; none is released so far.",
-    /// TLS is asked for, and this broker version is not known to serve it between brokers.
-    BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or name a `version` from 0.1.0 on.",
-    /// Authentication is asked for in a way that the brokers do not have.
-    BrokerCannotAuthenticate needs person => "Take another `auth.mechanism`, as the message says, or a version that has users (from 0.1.0 on; none is released so far); or set `auth.enabled: false`, and say in `networkPolicy.clientsFrom` who may connect.",
+    /// The spec uses a feature that this release of the operator does not support.
+    NotSupportedByOperator needs person => "Remove the field, or use a release of the operator that supports it.",
+    /// The spec uses something that this installation of the operator does not allow.
+    NotAllowedByInstallation needs person => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
+    /// The spec has more than one broker, but this broker version runs standalone only.
+    BrokerCannotCluster needs person => "Set `replicas: 1`. Clustering needs Rivven 0.1.0, which is not released: see docs/clustering.md.",
+    /// TLS is enabled, but this broker version is not known to support it between brokers.
+    BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
+    /// The brokers do not support the requested authentication mechanism.
+    BrokerCannotAuthenticate needs person => "Choose another `auth.mechanism`; `scram` needs Rivven 0.1.0, which is not released. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers cannot be used.
     CertificateInvalid needs person => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
-    /// Brokers with the new certificate and brokers with the one before would not believe each
-    /// other.
-    CertificateNotTrusted needs person => "Change the authority in steps, each a rollout: first put the new one into `ca.crt` beside the old one, then change the certificate, then take the old authority out.",
-    /// The certificate was asked for and is not there yet.
-    CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing or refuse.",
-    /// The certificate of the brokers ends within two weeks.
+    /// Brokers with the new certificate and brokers with the old one would not trust each other.
+    CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA.",
+    /// The certificate was requested and has not been issued yet.
+    CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request.",
+    /// The certificate of the brokers expires within two weeks.
     CertificateEnding => "Put a newer certificate into the Secret that the spec names.",
-    /// TLS cannot be switched on or off under brokers that run.
-    TlsSwitchRefused needs person => "Set `tls.enabled` back; for the other way, make a new cluster.",
+    /// TLS between brokers cannot be turned on or off in a running cluster.
+    TlsSwitchRefused needs person => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
     /// Something the spec refers to is missing.
-    PrerequisiteMissing => "Create what the message names; it is looked for again on its own.",
-    /// An object of the needed name exists and belongs to somebody else.
-    NameCollision needs person => "Rename this object or remove the other one; the operator never takes over what is not its own.",
-    /// The size of the volumes was reduced, which no file system can do.
+    PrerequisiteMissing => "Create what the message names; the operator retries.",
+    /// An object with the required name exists and has another owner.
+    NameCollision needs person => "Rename this object or remove the other one; the operator never takes over objects that it does not own.",
+    /// `storage.size` was reduced, but volumes cannot shrink.
     StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
     /// The storage class was changed, which does not move data.
     StorageClassChangeRefused needs person => "Set `storage.storageClassName` back; to move data, create a new cluster.",
-    /// With the number of brokers asked for, partitions could not keep their replicas, or nobody
-    /// knows whether they could.
+    /// The requested number of brokers is too small for the partitions' replicas, or their
+    /// placement is not known.
     ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
     /// The version was lowered.
     DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow it, name the version in the annotation `rivven.io/force-version` of the cluster.",
-    /// The version skips more than one minor release, which nobody has tried.
-    VersionSkipRefused needs person => "Go to each minor release in between first, or name the version in the annotation `rivven.io/force-version` of the cluster.",
-    /// The rollout of this spec was halted, as a broker did not come back; the last spec that every
-    /// broker ran well on is in force.
-    RolloutHalted needs person => "Set the spec back, or correct it; the message has what went wrong. To try the same again: annotate the cluster with another value of `rivven.io/restarted-at`.",
+    /// The upgrade skips a minor release, which is untested.
+    VersionSkipRefused needs person => "Upgrade one minor release at a time, or name the version in the annotation `rivven.io/force-version` of the cluster.",
+    /// The rollout was halted because a broker did not come back. The last spec with which all
+    /// brokers were healthy is in force.
+    RolloutHalted needs person => "Revert or correct the spec; the message says what failed. To retry the same spec, change the cluster's annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
     /// A broker that was restarted has not been ready for `minReadySeconds` yet.
     BrokerSettling => "Wait; the message says how long.",
     /// No maintenance window is open.
     OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores them.",
-    /// Volumes are being made larger.
-    VolumesGrowing => "Wait; `kubectl describe pvc` shows how far the storage is.",
-    /// The StatefulSet is replaced around the running brokers, as its claim template cannot be
-    /// changed.
+    /// Volumes are being expanded.
+    VolumesGrowing => "Wait; `kubectl describe pvc` shows the progress.",
+    /// The StatefulSet is being recreated, because its claim template is immutable. The brokers
+    /// keep running.
     ReplacingStatefulSet => "Wait.",
-    /// A broker is stopped while its volume grows, as this version loses records when a disk that
-    /// was full grows under it.
+    /// A broker is stopped while its volume is expanded, because this version loses records if a
+    /// full disk grows while it runs.
     StoppedToGrow => "Wait; it starts again when the volume has grown. Newer broker versions grow without a stop.",
-    /// The API server refuses to let the volume grow, often as its storage class does not allow it.
-    VolumeCannotExpand needs person => "Set `storage.size` back, or take `storage.autoExpand` out. Or set `allowVolumeExpansion: true` on the storage class if its driver can.",
-    /// A quota of the namespace refuses the larger volume.
+    /// The API server rejects the volume expansion, often because the storage class does not allow
+    /// it.
+    VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
+    /// The larger volume exceeds a quota of the namespace.
     QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
-    /// Somebody deleted the volume claim of a broker that runs. Kubernetes deletes it, and the
-    /// records with it, when the broker stops.
-    VolumeClaimDeleted needs person => "Do not stop the broker. Follow \"A volume claim was deleted by mistake\" in docs/operations.md; to begin with an empty volume instead, delete the broker's pod and confirm the loss.",
-    /// The storage cannot make the volume larger.
-    VolumeResizeFailed needs person => "Set `storage.size` back to any size above the capacity, or take `storage.autoExpand` out, or mend the storage, whose words are in the message.",
-    /// A broker's volume is nearly full. When it is full, the broker takes no more records.
-    VolumesFilling => "Raise `storage.size`, or keep records for less time while the disk is not full yet: see \"A disk fills\" in docs/operations.md.",
+    /// The volume claim of a running broker was deleted. Kubernetes removes it, with all its
+    /// records, when the broker stops.
+    VolumeClaimDeleted needs person => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To start with an empty volume instead, delete the broker's pod and confirm the loss.",
+    /// The storage driver failed to expand the volume.
+    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`.",
+    /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
+    VolumesFilling => "Raise `storage.size`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
     /// `storage.autoExpand.max` allows.
-    VolumesAtMaximum => "Raise `storage.autoExpand.max`, or keep records for less time while the disk is not full yet: see \"A disk fills\" in docs/operations.md.",
-    /// How full the volumes are could not be read, although the operator is to look.
-    VolumeFiguresMissing => "See the message, and \"How full the volumes are\" in docs/operations.md.",
-    /// Partitions of a broker that is about to restart are being given to other leaders.
+    VolumesAtMaximum => "Raise `storage.autoExpand.max`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
+    /// Volume usage could not be read from the kubelet.
+    VolumeFiguresMissing => "Fix what the message names: see docs/clusters.md.",
+    /// Partition leadership is moving away from a broker that is about to restart.
     HandingOver => "Wait.",
-    /// The API server holds the eviction of a broker back: a disruption budget allows none.
-    EvictionHeld => "See `kubectl get pdb`: another budget than the operator's own may select the brokers, or a broker is down. It is tried again with back-off.",
-    /// A broker is not back in time.
-    BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; set the spec back if its change is the cause.",
-    /// The pod of a broker was to stop and is still there.
-    BrokerNotStopped needs person => "See `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere. Do not delete the pod by force while its node may be alive: two brokers could write into one volume.",
-    /// A volume claim of the needed name exists, and nothing proves that it is this cluster's.
+    /// A disruption budget blocks the eviction of a broker.
+    EvictionHeld => "See `kubectl get pdb`: a second budget may select the brokers, or a broker is down. The operator retries with back-off.",
+    /// A broker did not become ready in time.
+    BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
+    /// A broker's pod is stuck terminating.
+    BrokerNotStopped needs person => "See `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    /// A volume claim with the required name exists, but is not marked as this cluster's.
     StaleVolume needs person => "Delete the claim, or adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster.",
 
-    /// The records of a backup are being written: to the volume of a new cluster, or into one that runs.
-    Restoring => "Wait; the log of the Job says how far it is: `rivven-{name}-restore` of a cluster, `rivven-restore-{name}` of a RivvenRestore.",
-    /// The records of a backup could not be written.
-    RestoreFailed => "Correct what the message names. Another spec begins anew; otherwise delete the Job, and it is made again.",
-    /// `restoreFrom` was taken out before its backup was on the volume.
-    RestoreAbandoned needs person => "Set `restoreFrom` again, or delete the volume claim that the message names to begin with an empty volume.",
+    /// A backup is being restored to the volume of a new cluster, or into a running cluster.
+    Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
+    /// A backup could not be restored.
+    RestoreFailed => "Fix what the message names. To retry, change the spec or delete the Job.",
+    /// `restoreFrom` was removed before the restore had finished.
+    RestoreAbandoned needs person => "Set `restoreFrom` again, or delete the volume claim that the message names to start with an empty volume.",
 
     /// The scheduler finds no node for the pod.
-    Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the scheduler's words are in the message.",
+    Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the message quotes the scheduler.",
     /// The pod's volume claim is not bound.
     VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`.",
     /// The image cannot be pulled.
     ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
-    ContainerConfigError needs person => "Correct what the kubelet names in the message: mostly a Secret, a ConfigMap or the user of `securityContext`.",
-    /// The broker ended, and the kubelet starts it again.
+    ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
+    /// The broker exited, and the kubelet restarts it.
     BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
-    /// The container exits again and again.
+    /// The container exits repeatedly.
     CrashLoop needs person => "Read its log with the command in the message, and correct what it names.",
     /// The broker was killed because it used more memory than its limit.
     OutOfMemory needs person => "Raise `resources.limits.memory`.",
-    /// The kubelet gave the pod up, and it is being replaced.
+    /// The pod has failed and is being replaced.
     PodFailed => "Nothing to do; the pod is replaced. The message says why it failed.",
-    /// Nobody can keep the data available while this broker restarts, as it is the only copy.
+    /// Records are unavailable while this broker restarts, because it has the only copy.
     NoOtherCopy => "Expect a short downtime; with a broker version that replicates, use three brokers and replication.",
     /// Brokers are being added.
     ScalingOut => "Wait; the message says which broker joins.",
-    /// Brokers are being taken away: each is emptied, leaves the cluster, and stops.
+    /// Brokers are being removed: each is drained, leaves the cluster, and stops.
     ScalingIn => "Wait; the message says which broker leaves.",
     /// Replicas of partitions are moving between brokers.
-    ReplicasMoving => "Wait; if it lasts, see the log of the broker that the replicas move to.",
-    /// A broker that is to leave does not answer and has the only in-sync replica of a partition.
+    ReplicasMoving => "Wait; if it persists, see the log of the broker that the replicas move to.",
+    /// A broker that is being removed does not answer and has the only in-sync replica of a
+    /// partition.
     LastReplica needs person => "Bring the broker back, or set `replicas` back; the message names the partition.",
-    /// A broker's Service for clients from outside has no address yet: no load balancer has given
-    /// it one.
-    ExternalAddressPending => "Wait; if it lasts, see `kubectl describe service` for the Service `rivven-{name}-{ordinal}-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
+    /// A broker's external Service has no load balancer address yet.
+    ExternalAddressPending => "Wait; if it persists, see `kubectl describe service` for the Service `rivven-{name}-{ordinal}-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
     /// A broker runs an outdated revision.
     RevisionOutdated => "Wait; brokers restart one at a time.",
     /// A broker restarts in a maintenance window that has `freeDisk`.
     FreeingDisk => "Wait.",
-    /// An earlier release of the operator made the pods of the brokers, and they lack something
-    /// that matters.
-    PodsOutdated => "Restart the brokers when it suits, by the command in the message. Any change of the spec that restarts them does the same.",
+    /// The brokers' pods were created by an earlier release of the operator and lack an important
+    /// fix.
+    PodsOutdated => "Restart the brokers at a convenient time, with the command in the message. Any change of the spec that restarts them does the same.",
     /// A broker is being restarted onto the new revision.
     BrokerRestarting => "Wait; the next broker follows when this one is back.",
 
-    /// The cluster that is referred to does not exist.
+    /// The referenced cluster does not exist.
     ClusterNotFound => "Create the RivvenCluster, or correct `clusterRef`.",
-    /// The cluster that is referred to is not Ready.
-    ClusterNotReady => "Wait; this object goes on when its RivvenCluster is Ready, whose status says what it waits for.",
-    /// The cluster that is referred to is being deleted.
+    /// The referenced cluster is not Ready.
+    ClusterNotReady => "Wait; this object continues when its RivvenCluster is Ready. The cluster's status says what it waits for.",
+    /// The referenced cluster is being deleted.
     ClusterTerminating => "Delete this object, or refer to another cluster.",
-    /// The cluster does not allow objects of this namespace.
+    /// The cluster does not allow objects from this namespace.
     NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
     /// An older object manages the same topic.
     TopicConflict needs person => "Delete one of the two objects; the older one manages the topic.",
-    /// A topic of the name exists and was not made by this object.
+    /// A topic with this name exists and was not created by this object.
     TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`.",
-    /// A topic of the name exists, and an object of another namespace than the cluster's may not
-    /// take it over.
+    /// A topic with this name exists, and an object outside the cluster's namespace may not adopt
+    /// it.
     AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
-    /// The topic is being made.
+    /// The topic is being created.
     TopicCreating => "Wait.",
-    /// The topic holds records of a deleted topic of its name, as the released broker keeps them.
-    /// They are being deleted.
+    /// The released broker kept the records of a deleted topic with the same name. They are being
+    /// deleted.
     OldRecords => "Wait.",
     /// Partitions are being added.
     PartitionsGrowing => "Wait.",
     /// Configuration is being altered.
     ConfigAltering => "Wait.",
-    /// The topic has more partitions than the spec, and partitions cannot be taken away.
+    /// The topic has more partitions than the spec, and partitions cannot be removed.
     PartitionShrinkRefused needs person => "Set `partitions` to at least the number in the status.",
-    /// The topic has another number of replicas than the spec, and this release of the operator
-    /// moves none.
+    /// The topic's replication factor differs from the spec, and this release of the operator
+    /// cannot change it.
     ReplicationChangeRefused needs person => "Set `replicationFactor` to the number that the message names.",
-    /// More than one replica is asked for, and this broker version does not replicate.
+    /// More than one replica is requested, but this broker version does not replicate.
     BrokerCannotReplicate needs person => "Set `replicationFactor: 1`, or use a broker version that replicates.",
-    /// More replicas are asked for than the cluster has brokers.
+    /// More replicas are requested than the cluster has brokers.
     NotEnoughBrokers needs person => "Set `replicationFactor` to at most the number of brokers, which the message names.",
     /// The broker refused a request.
-    BrokerRefused => "Correct what the broker names in the message. It is asked again on its own.",
+    BrokerRefused => "Correct what the broker names in the message. The operator retries.",
     /// The broker cannot be reached.
-    BrokerUnreachable => "Wait; the operator asks again. If it lasts, see the status of the RivvenCluster.",
+    BrokerUnreachable => "Wait; the operator retries. If it persists, see the status of the RivvenCluster.",
     /// The topic stays on the broker although its object is gone.
     TopicKept => "Nothing to do; set `deleteOnRemove: true` before deletion to delete the topic too.",
     /// The topic was deleted on the broker.
-    TopicDeleted => "Nothing to do. A released broker keeps the files; a topic that a RivvenTopic makes again under the name is emptied.",
-    /// The first backup is being made.
-    BackupRunning => "Wait; the log of its pod says how far it is.",
+    TopicDeleted => "Nothing to do. A released broker keeps the files; if a RivvenTopic recreates the topic, the old records are deleted.",
+    /// The first backup is running.
+    BackupRunning => "Wait; the log of its pod shows the progress.",
     /// The last backup failed.
-    BackupFailed => "Correct what the message names. A backup by schedule is made again at the next time; one that is made once, when its spec changes or its Job is deleted.",
-    /// No backup was made when the schedule asked for one.
+    BackupFailed => "Fix what the message names. A scheduled backup runs again at its next time. To retry a one-time backup, change its spec or delete its Job.",
+    /// A scheduled backup did not start.
     BackupOverdue => "See `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
-    /// The broker lacks records that the last backup should have had: it gave them offsets, and
-    /// lost them.
-    RecordsMissing => "See \"Records that are missing\" in docs/backup.md. The next backup that lacks no more of them is Ready again.",
-    /// No backup was made yet, and none is to be.
+    /// The last backup has gaps: the broker assigned offsets to records and then lost them.
+    RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
+    /// The backup was suspended before its first run.
     BackupSuspended needs person => "Set `spec.suspend` to false.",
     /// Workers are starting.
-    WorkersStarting => "Wait; `kubectl get pods` shows how far they are. The condition changes when one fails.",
-    /// Workers are being added or taken away.
+    WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
+    /// Workers are being added or removed.
     WorkersChanging => "Wait; the message names the workers.",
-    /// A connector waits until it has stopped on the worker it ran on.
-    ConnectorMoving => "Wait; if it lasts, the old worker's pod does not go: see the node it is on.",
-    /// A worker that ran is not ready.
+    /// A connector must stop on its old worker before it starts on the new one.
+    ConnectorMoving => "Wait; if it persists, the old worker's pod is stuck terminating: check its node.",
+    /// A worker that was running is not ready.
     WorkerNotReady => "See the pod of the worker that the message names; Kubernetes starts it again.",
     /// The API server refuses the pod of a broker or of a worker.
-    PodRefused needs person => "Raise the quota, or fit the pod into the limit or policy that the message quotes. It is tried again on its own.",
-    /// The worker ended, and the kubelet starts it again.
+    PodRefused needs person => "Raise the quota, or fit the pod into the limit or policy that the message quotes. Kubernetes retries.",
+    /// The worker exited, and the kubelet restarts it.
     WorkerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
-    /// A connector failed a short while ago. Its worker starts it again, waiting up to a minute
-    /// each time.
-    ConnectorFailing => "Correct the connector or what it connects to: the worker's words are in the message. The annotation `rivven.io/restarted-at` starts the workers anew.",
-    /// The worker cannot do what a connector asks for, or something it needs is missing. The other
+    /// A connector failed recently. Its worker restarts it, with a back-off of up to a minute.
+    ConnectorFailing => "Fix the connector or the system that it connects to; the message quotes the worker. To restart the workers, change the annotation `rivven.io/restarted-at`.",
+    /// The worker does not support a connector's settings, or a prerequisite is missing. The other
     /// connectors run.
-    ConnectorRefused needs person => "Correct the field that the message names for the connector, or use an image whose worker can.",
-    /// Workers could not be asked how their connectors are.
-    ConnectorsUnknown => "Check that the operator may reach the workers' health port (NetworkPolicy, mesh).",
-    /// A topic that a connector needs does not exist, and is not to be created.
+    ConnectorRefused needs person => "Correct the field that the message names for the connector, or use a worker image that supports it.",
+    /// The state of the connectors could not be read from the workers.
+    ConnectorsUnknown => "Check that the operator can reach the workers' health port (NetworkPolicy, mesh).",
+    /// A topic that a connector needs does not exist, and is not created automatically.
     TopicMissing => "Create the topic, or set `settings.topic.autoCreate: true`; for a pattern, create a topic that it matches.",
-    /// A `ServiceMonitor` is asked for, and this Kubernetes does not have that kind, or the
-    /// operator may not use it.
-    NoServiceMonitors => "Install the Prometheus operator, or switch `serviceMonitor` off; the message says what was answered.",
+    /// A `ServiceMonitor` is requested, but its CRD is not installed, or the operator lacks the
+    /// permission.
+    NoServiceMonitors => "Install the Prometheus operator, or switch `serviceMonitor` off; the message quotes the API server.",
 
-    /// No record is ever deleted, as this broker version enforces no retention and the cluster does
-    /// not ask for it.
-    NothingExpires => "Set `storage.deleteExpired` before the volumes are full; [retention](../retention.md) tells what is deleted then.",
+    /// No record is ever deleted, because this broker version does not enforce retention and
+    /// `storage.deleteExpired` is not set.
+    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/clusters.md.",
     /// Expired records could not be found or deleted.
-    ExpiryFailed => "See the message; it is tried again on its own.",
-    /// Expired records are deleted, but free little space: that happens by whole segments, and
-    /// these are large for the volumes, or for what partitions keep.
+    ExpiryFailed => "See the message; the operator retries.",
+    /// Deleting expired records frees little space: only whole segments are freed, and they are
+    /// large compared with the volume or the retention.
     SegmentsTooLarge => "Set `config.logSegmentBytes` to the size that the message names. It restarts the brokers.",
-    /// Records are to be kept for less time than before, or up to a smaller size.
-    RetentionShortened => "Nothing to do if it is meant. Otherwise set the retention back within the time that the message names.",
+    /// The retention time or size was reduced.
+    RetentionShortened => "Nothing to do if this is intended. Otherwise set the retention back within the time that the message names.",
 
-    /// Brokers that know no login are open to clients of every namespace.
-    OpenToAllNamespaces => "Say in `networkPolicy.clientsFrom` where clients are; `[\"*\"]` if they may be in every namespace.",
-    /// Brokers that know no login have addresses outside.
-    OpenToOutside => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or take `externalAccess` out.",
+    /// Brokers without authentication can be reached from every namespace.
+    OpenToAllNamespaces => "List the namespaces of clients in `networkPolicy.clientsFrom`; `[\"*\"]` allows all.",
+    /// Brokers without authentication can be reached from outside the Kubernetes cluster.
+    OpenToOutside => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or remove `externalAccess`.",
 
-    /// Access rules are asked for, and this broker version knows none.
-    NotSupportedByBroker => "Use a broker version that enforces access rules, and say in `networkPolicy.clientsFrom` who may connect meanwhile.",
-    /// Access rules are asked for, and the cluster lets in whoever comes.
-    AuthenticationOff => "Set `auth.enabled` of the RivvenCluster: rules are about who somebody is.",
-    /// Access rules are not where the brokers can read them.
-    AclsNotWritten => "Wait; if it lasts, see the RivvenCluster, which may be paused, and whether the spec of this topic is refused: then the rules stay as they were.",
-    /// The access rules of all topics of a cluster are more than a ConfigMap holds. Of the namespace
-    /// that needs most, the topics that need most are left out.
-    TooManyAcls => "Take rules out of this topic, or of others of its namespace, or put them as roles into the ConfigMap that `auth.rbac` names.",
-    /// Access rules are written where the brokers can read them. Whether they enforce them is told
-    /// by nothing.
-    EnforcementUnknown => "Try with a client what the rules forbid, and say in `networkPolicy.clientsFrom` who may connect.",
+    /// This broker version does not support access rules.
+    NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
+    /// The cluster does not authenticate clients, so access rules have no effect.
+    AuthenticationOff => "Set `auth.enabled` of the RivvenCluster.",
+    /// The access rules are not in the brokers' ConfigMap yet.
+    AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
+    /// The access rules of all topics do not fit into the cluster's ConfigMap. The largest rule
+    /// sets of the namespace that uses most space are left out.
+    TooManyAcls => "Remove rules from this topic or others in its namespace, or define them as roles in the ConfigMap that `auth.rbac` names.",
+    /// The access rules are in the brokers' ConfigMap. Brokers do not report whether they enforce
+    /// them.
+    EnforcementUnknown => "Test the rules with a client, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The operator panicked while it reconciled this object. Other objects are not affected.
     ReconcilePanicked => "Report this bug with the operator's log. The operator retries with back-off; if the panic followed a change of the object, revert that change.",
     /// A connector has a password or key in its spec, which everybody with the role `view` can read.
@@ -329,10 +328,10 @@ reasons! {
     /// The archive is on a broker's volume, so it is lost together with the records.
     ArchiveOnBrokerVolume => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
-    RecordsGone needs person => "Restore the records or confirm the loss: see \"Records are gone\" in docs/disaster-recovery.md.",
-    /// The broker refused a write, mostly because its disk is full or fails. What it writes before
+    RecordsGone needs person => "Restore the records or confirm the loss: see docs/on-call.md#records-are-lost.",
+    /// The broker refused a write, usually because its disk is full or fails. What it writes before
     /// its next restart can be lost.
-    WritesRefused needs person => "Raise `storage.size` or restart the broker, and delete no records before that: see \"A disk fills\" in docs/operations.md.",
+    WritesRefused needs person => "Raise `storage.size` or restart the broker, and delete no records before that: see docs/on-call.md#a-disk-is-full.",
     /// A Job runs the new image before the only broker stops for it.
     CheckingImage => "Wait; the broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.
@@ -340,12 +339,12 @@ reasons! {
     /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
     PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
-    SinkLosesRecords => "Keep the records in their topics, and see \"Sinks that lose records\" in docs/compatibility.md.",
+    SinkLosesRecords => "Keep the records in their topics, and see docs/connectors.md.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
     ReplicationSlotKept => "The slot holds back WAL until the source returns. Otherwise drop it with `SELECT pg_drop_replication_slot('NAME')`, or the database's disk fills.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
     Stopped => "Set `spec.stopped` to false to start them.",
-    /// The cluster that is referred to is stopped.
+    /// The referenced cluster is stopped.
     ClusterStopped => "Wait; this object continues when `spec.stopped` of its RivvenCluster is false.",
     /// The CPU or memory of a running broker is being changed, without a restart.
     ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
@@ -361,10 +360,11 @@ reasons! {
     PruningFailed => "Allow the credentials to delete objects, or remove `retention`.",
     /// The continuous backup does not keep up with the broker, or does not report.
     BackupBehind => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. It retries by itself.",
-    /// Restored records are older than their retention, and no record is deleted until a person confirms it.
+    /// Restored records are older than their retention, and no record is deleted until you confirm
+    /// it.
     RestoredRecordsKept => "Raise the retention of the topics that you need, then delete the annotation `rivven.io/restored` of the cluster.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
-    VolumeLost => "Run `kubectl rivven rebuild`, or see \"Rebuild a lost volume\" in docs/disaster-recovery.md.",
+    VolumeLost => "Run `kubectl rivven rebuild`, or see docs/backup.md#rebuild-a-lost-volume.",
     /// A new volume is being written from the backup.
     Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.

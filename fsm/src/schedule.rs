@@ -14,10 +14,10 @@ fn read(schedule: &str, time_zone: &str) -> Result<(Cron, Tz), String> {
         .year(Year::Disallowed)
         .build();
     let cron = parser.parse(schedule).map_err(|error| {
-        format!("schedule {schedule:?} is no cron expression of five fields: {error}")
+        format!("schedule {schedule:?} is not a cron expression of five fields: {error}")
     })?;
     let zone = Tz::from_str(time_zone).map_err(|_| {
-        format!("timeZone {time_zone:?} is no time zone; write one such as Europe/Berlin")
+        format!("timeZone {time_zone:?} is not a time zone; use a value such as Europe/Berlin")
     })?;
     Ok((cron, zone))
 }
@@ -26,7 +26,7 @@ fn read(schedule: &str, time_zone: &str) -> Result<(Cron, Tz), String> {
 pub fn problem(schedule: &str, time_zone: &str) -> Option<String> {
     match read(schedule, time_zone) {
         Err(problem) => Some(problem),
-        Ok((cron, _)) => (!has_a_date(&cron)).then(|| format!("schedule {schedule:?} never comes")),
+        Ok((cron, _)) => (!has_a_date(&cron)).then(|| format!("schedule {schedule:?} never fires")),
     }
 }
 

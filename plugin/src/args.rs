@@ -16,10 +16,10 @@ pub struct NameArgs {
 /// Of which clusters there shall be a table.
 #[derive(Clone, Debug, Args)]
 pub struct TableArgs {
-    /// A cluster. Default: all of the namespace.
+    /// A cluster. Default: all in the namespace.
     #[arg(value_parser = crate::name::object)]
     pub name: Option<String>,
-    /// How to show it.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
 }

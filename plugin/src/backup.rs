@@ -42,7 +42,7 @@ pub struct RestoreArgs {
     /// The RivvenBackup that saved the records.
     #[arg(value_parser = crate::name::object)]
     name: String,
-    /// The cluster that gets them. Default: their own.
+    /// The target cluster. Default: the backup's cluster.
     #[arg(long, value_name = "CLUSTER", value_parser = crate::name::object)]
     into: Option<String>,
     /// Name or time of a restore point. Default: the newest.
@@ -54,10 +54,10 @@ pub struct RestoreArgs {
     /// Only these topics, such as `orders,audit-*`.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Call a topic otherwise.
+    /// Restore a topic under another name.
     #[arg(long, value_name = "OLD=NEW")]
     rename: Vec<String>,
-    /// Only tell what would be written.
+    /// Only report what would be written.
     #[arg(long)]
     dry_run: bool,
 }
@@ -164,7 +164,7 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
     let cron_jobs = server.api::<CronJob>();
     let Some(cron_job) = cron_jobs.get_opt(&names::backup(&args.name)).await? else {
         return Err(Error::Usage(format!(
-            "RivvenBackup {} has no schedule, so it is made once: create another one",
+            "RivvenBackup {} has no schedule, so it runs only once: create another one",
             args.name
         )));
     };
@@ -182,7 +182,7 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
     };
     if let Some(other) = jobs.list(&own).await?.iter().find(|job| runs(job)) {
         return Err(Error::Usage(format!(
-            "{} is under way, and a second one would delete what it takes for unneeded",
+            "{} is still running, and a second backup could delete files that it needs",
             other.name_any()
         )));
     }
@@ -220,7 +220,7 @@ pub async fn template(server: &Server, name: &str) -> Result<Value, Error> {
     let jobs = server.api::<Job>();
     let Some(job) = jobs.get_opt(&object).await? else {
         return Err(Error::Usage(format!(
-            "RivvenBackup {name} has made no backup in namespace {}",
+            "RivvenBackup {name} has not run a backup in namespace {}",
             server.namespace
         )));
     };
@@ -344,9 +344,7 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
     let mut renamed = json!({});
     for rename in &args.rename {
         let Some((old, new)) = rename.split_once('=') else {
-            return Err(Error::Usage(format!(
-                "--rename {rename}: it has the form OLD=NEW"
-            )));
+            return Err(Error::Usage(format!("--rename {rename}: expected OLD=NEW")));
         };
         renamed[old] = json!(new);
     }

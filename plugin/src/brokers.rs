@@ -60,7 +60,7 @@ pub async fn pod(server: &Server, cluster: &str, ordinal: u32) -> Result<Pod, Er
             Ok(pod)
         }
         Some(_) => Err(Error::Usage(format!(
-            "pod {name} is no broker of {cluster}"
+            "pod {name} is not a broker of {cluster}"
         ))),
         None => Err(Error::Usage(format!(
             "broker {ordinal} of {cluster} has no pod; see: kubectl rivven status {cluster}"

@@ -49,10 +49,10 @@ pub async fn pause(args: &NameArgs, target: &Target, paused: bool) -> Result<Exi
     switch(name, target, "paused", paused).await?;
     if paused {
         say(&format!(
-            "{name} is paused: the operator only updates its status.\nTo go on: kubectl rivven resume {name}"
+            "{name} is paused: the operator only updates its status.\nTo resume: kubectl rivven resume {name}"
         ))?;
     } else {
-        say(&format!("The operator looks after {name} again."))?;
+        say(&format!("The operator reconciles {name} again."))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -89,7 +89,7 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
             .merge::<Pod>(&pod.name_any(), &json!({ "metadata": metadata }))
             .await?;
         say(&format!(
-            "Broker {ordinal} of {name} restarts as soon as the others can do without it."
+            "Broker {ordinal} of {name} restarts as soon as that is safe."
         ))?;
     } else {
         let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
@@ -101,7 +101,7 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
         && let Some(opening) = closed_window(&cluster)
     {
         say(&format!(
-            "A broker that serves waits: {opening}.\nTo restart it at once, run this command again with --now."
+            "A healthy broker waits: {opening}.\nTo restart it at once, run this command again with --now."
         ))?;
     }
     what_follows(&cluster)
@@ -111,7 +111,7 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
 pub fn what_follows(cluster: &Value) -> Result<ExitCode, Error> {
     let name = name_of(cluster);
     say(&if cluster["spec"]["paused"] == true {
-        format!("But {name} is paused. To go on: kubectl rivven resume {name}")
+        format!("But {name} is paused. To resume: kubectl rivven resume {name}")
     } else if cluster["spec"]["stopped"] == true {
         format!("To start the brokers again: kubectl rivven start {name}")
     } else {

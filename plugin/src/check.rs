@@ -139,7 +139,7 @@ pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
     {
         text.push_str(&wrapped(
             "",
-            "The newest spec is not in force: this is about the one before it.",
+            "The newest spec is not in force: the last accepted spec is checked.",
             width(),
         ));
         text.push('\n');
@@ -226,15 +226,15 @@ fn availability(seen: &Seen) -> Vec<Point> {
             Some(zones) => Point::new(
                 "Brokers are in different zones",
                 zones.len() > 1,
-                "They are all in one zone, or their nodes name none: have nodes in several, and look at affinity and nodeSelector.",
+                "They are all in one zone, or their nodes have no zone label. Add nodes in other zones, and check affinity and nodeSelector.",
             ),
-            None => Point::unseen("Brokers are in different zones", "You may not look at nodes: ask who may."),
+            None => Point::unseen("Brokers are in different zones", "You have no permission to read nodes: ask an administrator."),
         }
         .of_brokers(any_runs),
         Point::new(
             "Each broker has a node of its own",
             nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len(),
-            "Some share one: have more nodes, or demand it by affinity.podAntiAffinity.",
+            "Some share a node. Add nodes, or require it with affinity.podAntiAffinity.",
         )
         .of_brokers(any_runs),
     ]
@@ -246,7 +246,7 @@ fn storage(seen: &Seen) -> Vec<Point> {
         room(seen),
         Point::unseen(
             "The volumes are fast enough",
-            "Compare what their storage class promises with what you are going to write.",
+            "Compare the throughput of their storage class with your write load.",
         ),
         Point::new(
             "Volumes outlive the cluster",
@@ -262,7 +262,7 @@ fn storage(seen: &Seen) -> Vec<Point> {
             ),
             None => Point::unseen(
                 "Expired records are deleted",
-                "The operator has not said so yet: look again later.",
+                "The operator has not reported this yet: check again later.",
             ),
         },
     ]
@@ -317,7 +317,7 @@ fn room(seen: &Seen) -> Point {
 fn security(seen: &Seen) -> Vec<Point> {
     let (spec, accepted, able) = (seen.spec(), seen.accepted.as_ref(), seen.capabilities());
     let encrypt = if able.clustering {
-        "Set tls.enabled and name a certificate; for a cluster that runs, make a new one."
+        "Set tls.enabled and name a certificate; this version needs a new cluster for that."
     } else {
         "Set tls.enabled and name a certificate. `kubectl rivven plan -f FILE` names the clients that must change."
     };
@@ -339,7 +339,7 @@ fn security(seen: &Seen) -> Vec<Point> {
         Point::new("All traffic is encrypted", spec.tls.enabled, encrypt).of(accepted),
         clients.of(accepted),
         Point::new(
-            "A NetworkPolicy fences the brokers",
+            "A NetworkPolicy protects the brokers",
             spec.network_policy.enabled && seen.fenced,
             "Set networkPolicy.enabled.",
         )
@@ -385,11 +385,11 @@ fn operation(seen: &Seen) -> Vec<Point> {
             all(|container| {
                 container.liveness_probe.is_some() && container.readiness_probe.is_some()
             }),
-            "The operator sets the probes, and somebody took them out: restart the brokers.",
+            "The operator's probes were removed from the pods: restart the brokers.",
         )
         .of_brokers(any_runs),
         Point::new(
-            "The version is named",
+            "The version is pinned",
             version != "latest",
             "Set version: with latest, a restart may start another one.",
         )
@@ -401,8 +401,8 @@ fn operation(seen: &Seen) -> Vec<Point> {
         )
         .of(accepted),
         Point::unseen(
-            "Somebody is alerted",
-            "Have an alert on the phase Degraded: the operator's metrics tell it.",
+            "Alerts are set up",
+            "Alert on the phase Degraded, which the operator's metrics report.",
         ),
     ]
 }
@@ -417,12 +417,12 @@ fn recovery(seen: &Seen) -> Vec<Point> {
     vec![
         if seen.backups.is_empty() {
             Point::unseen(
-                "Backups are made",
-                "Create a RivvenBackup, or see to copies of the volumes.",
+                "Backups succeed",
+                "Create a RivvenBackup, or take snapshots of the volumes.",
             )
         } else {
             Point::new(
-                "Backups are made",
+                "Backups succeed",
                 is_saved,
                 format!("See why not: kubectl rivven status {name}"),
             )
@@ -430,7 +430,7 @@ fn recovery(seen: &Seen) -> Vec<Point> {
         if rehearsed.is_some() {
             Point::new(
                 format!(
-                    "Recovery was tried: rehearsed {} ago",
+                    "Recovery was tested: rehearsed {} ago",
                     age(rehearsed, Utc::now())
                 ),
                 true,
@@ -438,7 +438,7 @@ fn recovery(seen: &Seen) -> Vec<Point> {
             )
         } else {
             Point::unseen(
-                "Recovery was tried",
+                "Recovery was tested",
                 format!("With a RivvenBackup, run: kubectl rivven rehearse {name}"),
             )
         },

@@ -22,7 +22,7 @@ pub async fn load(file: Option<&Path>, context: Option<&str>) -> Result<Config, 
             .or(Err(error)),
         loaded => loaded,
     }
-    .map_err(|error| format!("no API server is known: {error}"))?;
+    .map_err(|error| format!("no API server is configured: {error}"))?;
     if is_default {
         config.apply_debug_overrides();
     }

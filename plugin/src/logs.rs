@@ -39,10 +39,10 @@ pub struct LogsArgs {
     /// The container, such as tls-proxy.
     #[arg(short, long, value_name = "NAME", default_value = names::CONTAINER, value_parser = crate::name::label)]
     container: String,
-    /// Go on with new lines as they come.
+    /// Stream new lines.
     #[arg(short, long)]
     follow: bool,
-    /// The last lines of each broker.
+    /// Number of recent lines per broker.
     #[arg(long, value_name = "LINES", default_value_t = 100, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     tail: i64,
 }

@@ -39,7 +39,7 @@ use report::ReportArgs;
 use server::{Error, Target};
 use status::StatusArgs;
 
-/// What Rivven clusters wait for, and what to do about it.
+/// Inspect and operate Rivven clusters.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-rivven", bin_name = "kubectl rivven", version)]
 struct Cli {
@@ -53,65 +53,63 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show clusters: their state, its cause, and what to do.
-    #[command(after_help = "Exit code: 0 if all is well, 1 if not, 2 if unknown.")]
+    #[command(after_help = "Exit code: 0 if all is healthy, 1 if not, 2 if unknown.")]
     Status(StatusArgs),
     /// Show what the operator would do with a change. Nothing is sent.
-    #[command(
-        after_help = "Exit code: 0 if the change can be carried out, 1 if not, 2 if unknown."
-    )]
+    #[command(after_help = "Exit code: 0 if the change can be applied, 1 if not, 2 if unknown.")]
     Plan(PlanArgs),
     /// Show each broker with its pod, its node and its volume.
     #[command(after_help = "Exit code: 0 if every broker is ready, 1 if not, 2 if unknown.")]
     Nodes(NodesArgs),
-    /// Show who leads the controller of a cluster, and who votes.
+    /// Show the Raft leader and the voters of a cluster.
     #[command(
         after_help = "Exit code: 0 if each has a leader or runs alone, 1 if not, 2 if unknown."
     )]
     Raft(TableArgs),
-    /// Show what a cluster lacks before it is relied on.
+    /// Check whether a cluster is ready for production.
     #[command(after_help = "Exit code: 0 if nothing is open, 1 if something is, 2 if unknown.")]
     Check(NameArgs),
-    /// Show what the brokers of a cluster log, in the order of time.
+    /// Show the logs of a cluster's brokers, merged by time.
     Logs(LogsArgs),
     /// Serve the web page of a broker on this machine.
     Dashboard(DashboardArgs),
     /// Write objects, Events and logs into a zip file, without secrets.
     #[command(
-        after_help = "Exit code: 0 if it is written, 2 if not.\nThe file tells what could not be read."
+        after_help = "Exit code: 0 if it is written, 2 if not.\nThe file lists what could not be read."
     )]
     Report(ReportArgs),
     /// Restart all brokers, or one, with the checks of a rollout.
     Restart(RestartArgs),
-    /// Have the operator leave a cluster alone, except for its status.
+    /// Pause reconciliation of a cluster; its status is still updated.
     Pause(NameArgs),
-    /// Have the operator look after a paused cluster again.
+    /// Resume reconciliation of a paused cluster.
     Resume(NameArgs),
     /// Stop all brokers of a cluster, and keep their volumes.
     Stop(NameArgs),
     /// Start the brokers of a stopped cluster.
     Start(NameArgs),
-    /// Show what is saved of the clusters of a namespace.
+    /// Show the backups of a namespace.
     #[command(after_help = "Exit code: 0 if every backup is Ready, 1 if one is not, 2 if unknown.")]
     Backups,
-    /// Make a backup now, and show how far it is.
-    #[command(after_help = "Exit code: 0 if it was made, 1 if it failed, 2 if it was not begun.")]
+    /// Run a backup now, and show its progress.
+    #[command(after_help = "Exit code: 0 if it succeeded, 1 if it failed, 2 if it did not start.")]
     Backup(BackupArgs),
-    /// Read back all that a backup has saved, and check it.
+    /// Read back a backup's archive, and check its integrity.
     #[command(
-        after_help = "Exit code: 0 if all is as it was written, 1 if not, 2 if it was not begun."
+        after_help = "Exit code: 0 if the archive is intact, 1 if not, 2 if it did not start."
     )]
     Verify(BackupArgs),
-    /// Write saved records into a cluster that runs, by a RivvenRestore.
-    #[command(after_help = "Exit code: 0 if they are written, 1 if not, 2 if it was not begun.")]
+    /// Restore records into a running cluster, with a RivvenRestore.
+    #[command(after_help = "Exit code: 0 if they are written, 1 if not, 2 if it did not start.")]
     Restore(RestoreArgs),
     /// Restore a backup into a temporary cluster, and compare the records.
     #[command(
         after_help = "Exit code: 0 if they are equal, 1 if the restore or the comparison failed,\n2 if the rehearsal or its cleanup did not finish."
     )]
     Rehearse(RehearseArgs),
-    /// Have the operator rebuild a lost volume from its backup.
+    /// Rebuild a lost volume from its backup.
     Rebuild(RebuildArgs),
-    /// Print the program by which kubectl completes commands and names.
+    /// Print the completion script for kubectl.
     #[command(
         after_help = "Put it into your PATH as kubectl_complete-rivven, and make it executable."
     )]

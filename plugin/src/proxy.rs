@@ -65,7 +65,7 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
 
 /// The error leaves the URL out, because it may contain a password.
 fn parse(source: &str, url: &str) -> Result<Uri, String> {
-    let invalid = || format!("{source} is no URL of an http, https or socks5 proxy");
+    let invalid = || format!("{source} is not the URL of an http, https or socks5 proxy");
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let port = match scheme {
         "http" => 80,

@@ -20,7 +20,8 @@ use crate::status::why::Why;
 use crate::text::{Cell, NO_CLUSTER, json, print, table, width, wrapped};
 
 /// What no status holds, and who does.
-const UNTOLD: &str = "The status holds neither term nor applied index. A broker tells them under /metrics of its port 9090:";
+const UNTOLD: &str =
+    "The status has neither term nor applied index. Brokers report them at /metrics on port 9090:";
 
 /// Everything that was asked for.
 #[derive(Debug, Serialize)]
@@ -101,13 +102,13 @@ impl Raft {
         let mut screen = match self.leader {
             Some(leader) => format!("{title}broker {leader} leads\n"),
             None if self.formed => format!("{title}no broker is known to lead\n"),
-            None => format!("{title}its brokers are not one cluster yet\n"),
+            None => format!("{title}its brokers have not formed a cluster yet\n"),
         };
         if self.members.iter().any(|member| member.votes.is_none()) {
             screen.push_str(&wrapped("  ", &self.why.message, width()));
             screen.push_str(&wrapped(
                 "  ",
-                "Who votes, and who only learns, is told of a cluster that is Ready.",
+                "Voters and learners are shown only when the cluster is Ready.",
                 width(),
             ));
         }

@@ -51,9 +51,7 @@ pub enum Error {
     #[error("{0}")]
     Config(String),
     /// The custom resources are not there.
-    #[error(
-        "this Kubernetes knows no Rivven clusters: the custom resource definitions of the operator are not installed"
-    )]
+    #[error("the custom resource definitions of the Rivven operator are not installed")]
     NotInstalled,
     /// The API server refused, or did not answer.
     #[error("{}", in_words(.0))]
@@ -122,7 +120,7 @@ fn no_such(name: &str, namespace: Option<&str>, others: &[Value]) -> String {
     let more = names.len().saturating_sub(NAMED);
     let there = match names.as_slice() {
         [] if namespace.is_none() => "there is none at all".to_owned(),
-        [] => "there is none; those of all namespaces: kubectl rivven status -A".to_owned(),
+        [] => "there is none; to list all namespaces: kubectl rivven status -A".to_owned(),
         _ if more > 0 => format!("there are {} and {more} more", names[..NAMED].join(", ")),
         [one] => format!("there is {one}"),
         names => format!("there are {}", names.join(", ")),

@@ -19,7 +19,7 @@ const LEAST: usize = 16;
 /// A last column that needs more than this is wrapped, not moved to a table of its own.
 const READABLE: usize = 60;
 /// What is said where there is nothing to show.
-pub const NO_CLUSTER: &str = "No Rivven cluster is here.\n";
+pub const NO_CLUSTER: &str = "No Rivven cluster found.\n";
 
 /// How wide the terminal is, where somebody says it.
 fn columns() -> Option<usize> {
@@ -91,21 +91,6 @@ pub fn plain(text: &str) -> String {
         }
     }
     plain
-}
-
-/// A remedy as the reference has it, without the links that only a page can follow.
-pub fn without_links(text: &str) -> String {
-    let (mut rest, mut plain) = (text, String::with_capacity(text.len()));
-    while let Some((before, after)) = rest.split_once("](") {
-        let ((start, words), (_, next)) = (
-            before.rsplit_once('[').unwrap_or((before, "")),
-            after.split_once(')').unwrap_or_default(),
-        );
-        plain.push_str(start);
-        plain.push_str(words);
-        rest = next;
-    }
-    plain + rest
 }
 
 /// The text in lines of at most `width`, the first after `first` and the others under it. Its
@@ -290,15 +275,6 @@ mod tests {
             ),
             "  run:\n  kubectl annotate \\\n  rivvencluster x a=b;\n  or wait\n"
         );
-    }
-
-    #[test]
-    fn links_become_their_words() {
-        assert_eq!(
-            without_links("Set `a[0]`; [retention](../retention.md) tells. [b]"),
-            "Set `a[0]`; retention tells. [b]"
-        );
-        assert_eq!(without_links("none"), "none");
     }
 
     #[test]

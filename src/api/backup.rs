@@ -32,18 +32,18 @@ use super::pods::{Scheduling, SecurityContextSpec};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
-    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: the names of pods are made from it"),
-    validation = Rule::new("self.metadata.name.size() <= 38").message("metadata.name must have at most 38 characters: the name of a CronJob is made from it")
+    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: the names of pods are derived from it"),
+    validation = Rule::new("self.metadata.name.size() <= 38").message("metadata.name must have at most 38 characters: the name of a CronJob is derived from it")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef cannot change: each cluster needs an archive of its own; create another RivvenBackup")
+    validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef cannot change: each cluster needs its own archive; create another RivvenBackup")
 )]
 pub struct RivvenBackupSpec {
     /// The cluster whose records are saved, in the same namespace. Cannot change.
     pub cluster_ref: LocalClusterRef,
-    /// When backups are made, as a cron expression of five fields. The first one is made at once.
-    /// Default: no other follows.
+    /// When backups run, as a cron expression of five fields. The first one runs at once. Default:
+    /// one backup only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100))]
     pub schedule: Option<String>,
@@ -54,7 +54,7 @@ pub struct RivvenBackupSpec {
     /// Also save new records every few seconds. Needs a `schedule`, whose runs merge the small files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous: Option<Continuous>,
-    /// Begin no more backups. One that is under way goes on.
+    /// Start no more backups. A running backup continues.
     #[serde(default, skip_serializing_if = "is_false")]
     pub suspend: bool,
     /// Which topics are saved. Default: all.
@@ -65,8 +65,8 @@ pub struct RivvenBackupSpec {
     /// Which restore points are kept. Default: all.
     #[serde(default)]
     pub retention: Retention,
-    /// Service account of the pods, for clouds that give access by it. Its token is not mounted;
-    /// those of clouds are, where their webhooks do it.
+    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not
+    /// mounted. Cloud identity tokens are, if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
@@ -76,8 +76,8 @@ pub struct RivvenBackupSpec {
     /// User and group of the pods.
     #[serde(default)]
     pub security_context: SecurityContextSpec,
-    /// Labels and annotations of the Jobs and their pods, for policies that ask for them. A pod never
-    /// ends beside a sidecar: `sidecar.istio.io/inject: "false"` keeps that of Istio away.
+    /// Labels and annotations of the Jobs and their pods. A sidecar keeps a Job from completing:
+    /// disable Istio's with `sidecar.istio.io/inject: "false"`.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
     /// Where the pods run.
@@ -102,17 +102,17 @@ impl From<&LocalClusterRef> for ClusterRef {
     }
 }
 
-/// A choice of topics. In a name, `*` stands for any text.
+/// A selection of topics. In a name, `*` matches any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 pub struct TopicChoice {
-    /// Only these topics.
+    /// Topics to include. `*` matches any text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 100),
         inner(length(min = 1, max = 255), regex(pattern = "^[a-zA-Z0-9._*-]+$"))
     )]
     pub include: Vec<String>,
-    /// Not these topics.
+    /// Topics to exclude. `*` matches any text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 100),
@@ -127,11 +127,11 @@ pub struct TopicChoice {
 #[x_kube(
     validation = Rule::new("['s3://', 'gs://', 'az://', 'file:///'].exists(begin, self.url.startsWith(begin) && self.url.size() > begin.size())").message("url must be s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or, with claimName, file:///PATH"),
     validation = Rule::new("!self.url.contains('@') && !self.url.contains('?') && !self.url.contains('#')").message("url must have neither credentials nor options: put them into the Secret that secretName names"),
-    validation = Rule::new("self.url.startsWith('file:') == has(self.claimName)").message("claimName goes with file:///PATH, which is a folder of the claim, and with nothing else")
+    validation = Rule::new("self.url.startsWith('file:') == has(self.claimName)").message("claimName is required with file:///PATH, a folder on that claim, and not allowed with other URLs")
 )]
 pub struct Destination {
     /// The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or
-    /// `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own.
+    /// `file:///PATH` for a folder of the claim. Each cluster needs its own archive.
     #[schemars(length(min = 1, max = 1024))]
     pub url: String,
     /// Secret whose keys are environment variables, such as `AWS_ACCESS_KEY_ID`.
@@ -147,7 +147,7 @@ pub struct Destination {
     pub use_metadata_server: bool,
 }
 
-/// A backup that a new cluster begins with.
+/// A backup to initialize a new cluster from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreFrom {
@@ -164,12 +164,12 @@ pub struct RestoreFrom {
     /// Which topics are restored. Default: all.
     #[serde(default)]
     pub topics: TopicChoice,
-    /// Service account of the Job that writes the volume, for clouds that give access by it. Its token
-    /// is not mounted; those of clouds are, where their webhooks do it.
+    /// Service account of the restore Job, for cloud workload identity. The Kubernetes token is not
+    /// mounted. Cloud identity tokens are, if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
-    /// Labels and annotations of that Job and its pods, in addition to those of the cluster.
+    /// Labels and annotations of the restore Job and its pods, in addition to those of the cluster.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
 }
@@ -178,7 +178,8 @@ pub struct RestoreFrom {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Continuous {
-    /// Seconds between two uploads. A lost disk loses the records of this time and of one upload.
+    /// Seconds between uploads. If the disk is lost, so are the records of up to one interval plus
+    /// the duration of one upload.
     #[serde(default = "interval_seconds")]
     #[schemars(range(min = 1, max = 60))]
     pub interval_seconds: u32,
@@ -193,7 +194,7 @@ pub struct Rebuild {
     /// When the rebuild starts.
     #[serde(default)]
     pub mode: RebuildMode,
-    /// Seconds before an automatic rebuild starts, in which a person can pause the cluster.
+    /// Seconds before an automatic rebuild starts, during which you can pause the cluster.
     #[serde(default = "delay_seconds")]
     #[schemars(range(min = 5, max = 86_400))]
     pub delay_seconds: u32,
@@ -222,11 +223,11 @@ pub enum RebuildMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
-    /// So many, the newest.
+    /// Keep this many of the newest restore points.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub keep_last: Option<u32>,
-    /// Those of so many days.
+    /// Keep restore points for this many days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub keep_days: Option<u32>,
@@ -238,26 +239,26 @@ defaults! {
     delay_seconds: u32 = 60_u32;
 }
 
-/// What was observed of backups.
+/// The observed state of backups.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenBackupStatus {
-    /// Where the backup is in its life.
+    /// The lifecycle phase of the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Why, as a code.
+    /// Machine-readable reason for the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why, for a person.
+    /// Human-readable explanation of the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The generation of the spec that this status is about.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// How much the backup that is under way has saved, such as `42%`.
+    /// Progress of the running backup, such as `42%`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// When the last backup that succeeded ended.
+    /// When the last successful backup finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<Time>,
     /// The archive has all records from before this time. A continuous backup updates it at most once a
@@ -267,26 +268,26 @@ pub struct RivvenBackupStatus {
     /// When `kubectl rivven rehearse` last restored this backup successfully.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_rehearsal: Option<Time>,
-    /// When the next one begins.
+    /// When the next backup starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Time>,
     /// Records in the last backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records: Option<u64>,
-    /// Size of their files.
+    /// Size of the last backup's files, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Records that it lacks, as the broker has lost them.
+    /// Records that the last backup lacks because the broker lost them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<u64>,
-    /// Current conditions; the reference of reasons says what each means.
+    /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// A copy of the annotations that the operator needs, for when somebody replaces the object.
+    /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
 }

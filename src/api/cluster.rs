@@ -45,8 +45,8 @@ pub use super::pods::SecurityContextSpec;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
-    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: no Service name may have one"),
-    validation = Rule::new("self.metadata.name.size() <= 45").message("metadata.name must have at most 45 characters: the names of pods and services are made from it")
+    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: Service names cannot contain one"),
+    validation = Rule::new("self.metadata.name.size() <= 45").message("metadata.name must have at most 45 characters: the names of pods and services are derived from it")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -54,13 +54,12 @@ pub use super::pods::SecurityContextSpec;
     validation = Rule::new("!has(self.auth) || !has(self.auth.enabled) || !self.auth.enabled || !has(self.auth.mechanism) || self.auth.mechanism != 'mtls' || (has(self.tls) && has(self.tls.enabled) && self.tls.enabled && has(self.tls.clientCaSecretName))").message("auth.mechanism mtls needs tls.enabled and tls.clientCaSecretName")
 )]
 pub struct RivvenClusterSpec {
-    /// Number of brokers. No released broker can form a cluster so far (0.0.22): with one of those,
-    /// 1.
+    /// Number of brokers. Must be 1 with released brokers (up to 0.0.22).
     #[serde(default = "replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub replicas: u32,
-    /// Version of Rivven: the tag of the image. Name one: with `latest`, a restart may start
-    /// another version.
+    /// Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another
+    /// version.
     #[serde(default = "version")]
     #[schemars(
         length(min = 1, max = 128),
@@ -74,7 +73,7 @@ pub struct RivvenClusterSpec {
         regex(pattern = "^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$")
     )]
     pub image: String,
-    /// When the image is pulled. Default: the cluster's own rule.
+    /// When the image is pulled. Default: the Kubernetes default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
     /// Secrets for the registry.
@@ -84,9 +83,9 @@ pub struct RivvenClusterSpec {
     /// Volumes of the brokers.
     #[serde(default)]
     pub storage: StorageSpec,
-    /// A backup that the cluster begins with: its records are on the volume before the first broker
-    /// starts. It counts while the cluster has neither brokers nor volumes, and never replaces records.
-    /// Only for Rivven 0.0.22.
+    /// A backup to restore to the volume before the first broker starts. Applies only while the
+    /// cluster has neither brokers nor volumes, and never overwrites records. Only for Rivven
+    /// 0.0.22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
     /// CPU and memory of each broker.
@@ -95,7 +94,8 @@ pub struct RivvenClusterSpec {
     /// Configuration of the brokers.
     #[serde(default)]
     pub config: BrokerConfig,
-    /// TLS to clients and between brokers.
+    /// TLS for clients and between brokers. For a released broker (0.0.22), a proxy in its pod
+    /// terminates TLS.
     #[serde(default)]
     pub tls: TlsSpec,
     /// Authentication of clients.
@@ -104,13 +104,12 @@ pub struct RivvenClusterSpec {
     /// Prometheus metrics.
     #[serde(default)]
     pub metrics: MetricsSpec,
-    /// Labels and annotations of every object that the operator makes for the cluster, for policies
-    /// that ask for them. Pods have them too, so a change restarts the brokers. Volume claims get
-    /// them when they are made.
+    /// Labels and annotations of every object that the operator creates for the cluster. Pods have
+    /// them too, so a change restarts the brokers. Volume claims get them only at creation.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
-    /// Where brokers run. Without `podAntiAffinity`: apart by host and by zone, where that is
-    /// possible.
+    /// Affinity of the brokers' pods. Without `podAntiAffinity`, brokers prefer different hosts and
+    /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// How brokers are spread over zones and hosts. Without `labelSelector`, the brokers of this
@@ -137,7 +136,7 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_annotations: BTreeMap<String, String>,
-    /// Labels of the brokers' pods, beside the operator's own.
+    /// Labels of the brokers' pods, in addition to the operator's own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_labels: BTreeMap<String, String>,
@@ -148,13 +147,12 @@ pub struct RivvenClusterSpec {
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
     )]
     pub service_account_name: Option<String>,
-    /// Environment variables beside the operator's own. A name that the operator sets itself is
-    /// refused.
+    /// Additional environment variables. Names that the operator sets are rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub env: Vec<EnvVar>,
-    /// Seconds a broker has to stop. A released broker needs up to 45.
+    /// Seconds that a broker gets to shut down. A released broker needs up to 45.
     #[serde(default = "grace")]
     #[schemars(range(min = 30, max = 3600))]
     pub termination_grace_period_seconds: i64,
@@ -171,12 +169,12 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(range(min = 0, max = 3600))]
     pub min_ready_seconds: u32,
-    /// When brokers may be restarted. Empty: always. Healing never waits.
+    /// When brokers may be restarted. Empty: always. Recovery of a failed broker never waits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub maintenance_windows: Vec<MaintenanceWindow>,
-    /// Namespaces whose topics and connects may refer to this cluster, beside its own. `*` is every
-    /// namespace.
+    /// Other namespaces whose RivvenTopics and RivvenConnects may refer to this cluster. `*` allows
+    /// all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 256),
@@ -189,10 +187,9 @@ pub struct RivvenClusterSpec {
     /// Who may reach the brokers.
     #[serde(default)]
     pub network_policy: NetworkPolicySpec,
-    /// Which IP addresses the Services have. `PreferDualStack`: of both families, where Kubernetes
-    /// has both, and brokers listen on IPv6 too. It is needed where pods have IPv6 addresses only,
-    /// and needs IPv6 in the kernel of the nodes. Default: as `SingleStack`; but to go back to one
-    /// family, set it.
+    /// IP family policy of the Services. With `PreferDualStack`, brokers also listen on IPv6, which
+    /// the nodes' kernel must support; IPv6-only pods need it. Unset acts as `SingleStack`, but to
+    /// return to one family, set that explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Clients from outside the Kubernetes cluster: a Service `rivven-{name}-{ordinal}-ext` for
@@ -201,13 +198,13 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccessSpec>,
     /// Ingress for the HTTP API and the dashboard; its controller's namespace must be in
-    /// `networkPolicy.ingressFrom`. What changes something asks for the token of Secret
-    /// `rivven-{name}-auth`; health, metrics and the page of the dashboard are open to whoever
-    /// reaches the host. Clients of the broker need `externalAccess`.
+    /// `networkPolicy.ingressFrom`. Requests that change state need the token in Secret
+    /// `rivven-{name}-auth`; health, metrics and the dashboard page are open to anyone who can
+    /// reach the host. Clients of the broker need `externalAccess`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<IngressSpec>,
-    /// Move replicas between brokers until no broker holds two more than another. Otherwise brokers
-    /// that join hold only what is created later.
+    /// Move replicas between brokers until their counts differ by at most one. Otherwise new
+    /// brokers get only partitions that are created later.
     #[serde(default, skip_serializing_if = "is_false")]
     pub rebalance: bool,
 }
@@ -238,19 +235,19 @@ pub struct StorageSpec {
         regex(pattern = r"^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*)?$")
     )]
     pub storage_class_name: String,
-    /// What becomes of the volumes when the cluster is deleted. Only volumes that are proven to be
-    /// the cluster's are ever deleted.
+    /// What happens to the volumes when the cluster is deleted. Only volumes that are marked as
+    /// this cluster's are ever deleted.
     #[serde(default)]
     pub reclaim_policy: ReclaimPolicy,
-    /// What becomes of the volume of a broker that is scaled in. By then nothing lives only there.
-    /// A volume that was kept is not joined again unasked.
+    /// What happens to a broker's volume on scale-in, after its replicas have moved away. A
+    /// retained volume is reused only if you adopt it.
     #[serde(default = "scale_in")]
     pub scale_in_policy: ReclaimPolicy,
-    /// Of which topics expired records are deleted.
+    /// The topics whose expired records the operator deletes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_expired: Option<DeleteExpired>,
-    /// Let the volumes grow by themselves when one is nearly full. Needs `volumeFigures` of the
-    /// operator's chart and a storage class that can expand. `size` stays as it is.
+    /// Expand the volumes automatically when one is nearly full. Needs `volumeFigures` in the
+    /// operator's chart and a storage class that allows expansion. `size` is not modified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_expand: Option<AutoExpand>,
     /// Write a new volume from a backup when the claim is gone, instead of starting an empty broker.
@@ -259,15 +256,15 @@ pub struct StorageSpec {
     pub rebuild: Option<Rebuild>,
 }
 
-/// How volumes grow by themselves: by a quarter each time, and at least by 10Gi.
+/// Automatic volume expansion: by a quarter each time, and by at least 10Gi.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AutoExpand {
-    /// How full a volume is, in percent, when they grow.
+    /// Usage of any volume, in percent, at which the volumes are expanded.
     #[serde(default = "at_percent")]
     #[schemars(range(min = 50, max = 95))]
     pub at_percent: u32,
-    /// How large each volume becomes at most, as a quantity: at least `size`.
+    /// Maximum size of each volume, as a quantity. At least `size`.
     #[schemars(
         length(min = 1, max = 32),
         regex(pattern = r"^[0-9]+(\.[0-9]+)?(k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$")
@@ -275,11 +272,11 @@ pub struct AutoExpand {
     pub max: String,
 }
 
-/// Of which topics the operator deletes expired records, where the broker does not do it itself
-/// (0.0.22). Without it, nothing is deleted and the volume fills. `ManagedTopics`: of those that a
-/// RivvenTopic manages, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: of
-/// the others too, by `config.logRetentionHours` and `config.logRetentionBytes`; what a client set
-/// for them, such as `cleanup.policy: compact`, is forgotten when the broker restarts. Only whole
+/// The topics whose expired records the operator deletes, for brokers that do not enforce retention
+/// (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics`: topics with a
+/// RivvenTopic, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: also all
+/// others, by `config.logRetentionHours` and `config.logRetentionBytes`; settings that a client
+/// made for them, such as `cleanup.policy: compact`, are lost when the broker restarts. Only whole
 /// segments free space: see `config.logSegmentBytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeleteExpired {
@@ -289,7 +286,7 @@ pub enum DeleteExpired {
     AllTopics,
 }
 
-/// What becomes of a volume.
+/// What happens to a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ReclaimPolicy {
     /// It stays.
@@ -306,30 +303,30 @@ pub enum ReclaimPolicy {
     validation = Rule::new("!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor").message("config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed")
 )]
 pub struct BrokerConfig {
-    /// Partitions of a topic that is created without a number.
+    /// Default number of partitions of a new topic.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 1000))]
     pub default_partitions: u32,
-    /// Copies of a partition of a topic that is created without a number.
+    /// Default replication factor of a new topic.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 99))]
     pub default_replication_factor: u32,
-    /// Copies that must be in sync for a write to be acknowledged, where a topic does not say.
+    /// Replicas that must be in sync for a write to be acknowledged, unless the topic overrides it.
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: u32,
-    /// How long records are kept, in hours, where a topic does not say. The released broker
+    /// How long records are kept, in hours, unless the topic overrides it. The released broker
     /// (0.0.22) deletes none: see `storage.deleteExpired`.
     #[serde(default = "log_retention_hours")]
     #[schemars(range(min = 1, max = 876_000))]
     pub log_retention_hours: u32,
-    /// How many bytes of a partition are kept, where a topic does not say; -1 is no limit. The
+    /// How many bytes of a partition are kept, unless the topic overrides it; -1 is no limit. The
     /// released broker (0.0.22) deletes none: see `storage.deleteExpired`.
     #[serde(default = "log_retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub log_retention_bytes: i64,
-    /// Size of a segment file in bytes. Old records free space only when a whole segment is old: a
-    /// small volume needs small ones, at most a sixteenth of it.
+    /// Size of a segment file in bytes. Space is freed only when a whole segment has expired, so
+    /// use at most 1/16 of the volume size.
     #[serde(default = "log_segment_bytes")]
     #[schemars(range(min = 1024, max = 9_007_199_254_740_991_i64))]
     pub log_segment_bytes: i64,
@@ -341,7 +338,7 @@ pub struct BrokerConfig {
     #[serde(default = "idle_timeout_seconds")]
     #[schemars(range(min = 1, max = 86_400))]
     pub idle_timeout_seconds: u32,
-    /// Connections of one client address.
+    /// Maximum number of connections per client address.
     #[serde(default = "max_connections_per_ip")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_connections_per_ip: u32,
@@ -365,9 +362,9 @@ pub struct MaintenanceWindow {
     /// How long it stays open, in minutes.
     #[schemars(range(min = 5, max = 10_080))]
     pub duration_minutes: u32,
-    /// Restart a broker that runs alone in this window, though nothing changed, if it has run for
-    /// 20 hours. The released broker (0.0.22) writes each record twice and frees the one copy only
-    /// when it restarts.
+    /// Restart a single broker in this window to free disk space, if it has run for 20 hours. The
+    /// released broker (0.0.22) writes each record twice and frees the second copy only when it
+    /// restarts.
     #[serde(default, skip_serializing_if = "is_false")]
     pub free_disk: bool,
 }
@@ -377,14 +374,14 @@ pub struct MaintenanceWindow {
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicySpec {
     /// Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the
-    /// brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. Off:
-    /// nobody is kept out, unless by a policy of yours.
+    /// brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`.
+    /// If false, only your own policies restrict access.
     #[serde(default = "super::common::yes")]
     pub enabled: bool,
-    /// Namespaces, by name, from which clients reach the client port, beside the cluster's own and
-    /// `allowedNamespaces`; `*` for every one. Where it is not set, clusters with `externalAccess`
-    /// admit everybody, and so do older ones, which lack the annotation `rivven.io/clients`. Let
-    /// clients from outside in by a policy of your own, they add up.
+    /// Namespaces that may reach the client port, in addition to the cluster's own and
+    /// `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or without the
+    /// annotation `rivven.io/clients` admit all clients. To admit external clients when it is set,
+    /// add your own NetworkPolicy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 256),
@@ -404,9 +401,9 @@ pub struct NetworkPolicySpec {
         )
     )]
     pub monitoring_from: Vec<String>,
-    /// Namespaces, by name, from which an Ingress controller reaches the HTTP API: `ingress` needs
-    /// the controller's here. One that runs in the network of its node belongs to no namespace in
-    /// the eyes of a policy; let its nodes in by a policy of your own, they add up.
+    /// Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A
+    /// controller on the host network matches no namespace: admit its nodes with your own
+    /// NetworkPolicy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -416,8 +413,8 @@ pub struct NetworkPolicySpec {
         )
     )]
     pub ingress_from: Vec<String>,
-    /// The pods are in an Istio ambient mesh: let its tunnel in, on port 15008. What comes through
-    /// it is Istio's to restrict, by an `AuthorizationPolicy`.
+    /// Admit the tunnel of an Istio ambient mesh, on port 15008. Restrict the tunneled traffic with
+    /// an Istio `AuthorizationPolicy`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub istio_ambient: bool,
 }
@@ -426,12 +423,12 @@ pub struct NetworkPolicySpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalAccessSpec {
-    /// Kind of the Service of each broker. `NodePort`: the broker answers on a port of the node
-    /// that it runs on, and moves with it.
+    /// Type of each broker's Service. With `NodePort`, the address is that of the broker's node,
+    /// and changes when the broker moves.
     #[serde(rename = "type")]
     pub type_: ExternalAccessType,
-    /// It is meant that whoever reaches the addresses can read and delete every record, as these
-    /// brokers ask nobody to log in. Otherwise the condition `ClientsRestricted` tells of it.
+    /// Confirms that access without authentication is intended: anyone who can reach the addresses
+    /// can read and delete every record. If unset, such a cluster has `ClientsRestricted` False.
     #[serde(default, skip_serializing_if = "is_false")]
     pub without_login: bool,
     /// The only client addresses that the load balancers admit, as CIDR ranges such as
@@ -439,7 +436,7 @@ pub struct ExternalAccessSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 49)))]
     pub load_balancer_source_ranges: Vec<String>,
-    /// Annotations of the Services, as controllers of load balancers read them.
+    /// Annotations of the Services, for load balancer controllers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub annotations: BTreeMap<String, String>,
@@ -460,7 +457,7 @@ pub enum ExternalAccessType {
     validation = Rule::new("!self.host.matches('^[0-9]+([.][0-9]+){3}$')").message("ingress.host must be a name and not an address")
 )]
 pub struct IngressSpec {
-    /// Host name; `*.` in front of it is every name below it.
+    /// Host name. A leading `*.` is a wildcard.
     #[schemars(
         length(min = 1, max = 253),
         regex(
@@ -469,14 +466,14 @@ pub struct IngressSpec {
     )]
     pub host: String,
     /// Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is
-    /// made.
+    /// created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
     )]
     pub class_name: Option<String>,
-    /// Secret with the certificate, for the Ingress controller: it is the controller's to look for.
+    /// Secret with the certificate for the Ingress controller. The operator does not check it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),

@@ -54,22 +54,22 @@ pub fn release<'a>(image: &'a str, version: &'a str) -> &'a str {
     tag.filter(is_release).unwrap_or(version)
 }
 
-/// Where an object is in its life.
+/// The lifecycle phase of the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
     /// Serves nothing yet and waits for something the reason names.
     Pending,
-    /// Its objects are applied and it is coming up for the first time.
+    /// Starting for the first time.
     Provisioning,
-    /// As the spec wants it, by observation.
+    /// The observed state matches the spec.
     Ready,
     /// Its size is changing.
     Scaling,
     /// It is moving to a new revision.
     Upgrading,
-    /// Something is not as it should be; it may still serve.
+    /// Something has failed. It may still serve.
     Degraded,
-    /// It is being deleted, in order.
+    /// It is being deleted.
     Terminating,
 }
 
@@ -122,12 +122,12 @@ impl ClusterRef {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlockedBy {
-    /// Reason code of the guard that holds the step back.
+    /// Machine-readable reason why the step is blocked.
     pub reason: String,
     /// The broker, claim or object concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
-    /// What is waited for, for a person.
+    /// Human-readable explanation of what the step waits for.
     #[serde(default)]
     pub message: String,
 }
@@ -155,8 +155,8 @@ pub enum PullPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MetricsSpec {
-    /// Let Prometheus scrape the pods. Off removes the scraping, not the port, which also serves
-    /// health and admin.
+    /// Let Prometheus scrape the pods. If false, the port stays open, because it also serves health
+    /// checks and the admin API.
     #[serde(default = "yes")]
     pub enabled: bool,
     /// Port of the metrics. The brokers serve them on 9090 only.
@@ -172,7 +172,7 @@ pub struct MetricsSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub service_monitor_labels: BTreeMap<String, String>,
-    /// How often Prometheus scrapes by the `ServiceMonitor`. Default: `15s`.
+    /// Scrape interval of the `ServiceMonitor`. Default: `15s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 16), regex(pattern = "^[1-9][0-9]*(ms|s|m|h)$"))]
     pub scrape_interval: Option<String>,

@@ -40,8 +40,8 @@ use super::security::TlsSpec;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
-    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: no Service name may have one"),
-    validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods and services are made from it")
+    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: Service names cannot contain one"),
+    validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods and services are derived from it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenConnectSpec {
@@ -66,7 +66,7 @@ pub struct RivvenConnectSpec {
         regex(pattern = "^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$")
     )]
     pub image: String,
-    /// When the image is pulled. Default: the cluster's own rule.
+    /// When the image is pulled. Default: the Kubernetes default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
     /// Secrets for the registry.
@@ -86,23 +86,23 @@ pub struct RivvenConnectSpec {
     /// Settings of the workers.
     #[serde(default)]
     pub settings: ConnectSettings,
-    /// TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`;
-    /// `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: it is refused
-    /// there.
+    /// TLS to the brokers. The client certificate is in `certSecretName`, or is issued by
+    /// `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS:
+    /// use `rivven-worker`.
     #[serde(default)]
     pub tls: TlsSpec,
     /// CPU and memory of each worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Labels and annotations of every object that the operator makes for the connect, for policies
-    /// that ask for them. Pods have them too, so a change restarts the workers.
+    /// Labels and annotations of every object that the operator creates for the RivvenConnect. Pods
+    /// have them too, so a change restarts the workers.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
     /// Where workers run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// How workers are spread over zones and hosts. Without `labelSelector`, the workers of this
-    /// connect are counted.
+    /// RivvenConnect are counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
@@ -125,21 +125,20 @@ pub struct RivvenConnectSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_annotations: BTreeMap<String, String>,
-    /// Labels of the workers' pods, beside the operator's own. The pod of a source that ends by
-    /// itself never ends beside a sidecar: `sidecar.istio.io/inject: "false"` keeps that of Istio
-    /// away.
+    /// Additional labels of the workers' pods. A sidecar keeps the Job of a finite source from
+    /// completing: disable Istio's with `sidecar.istio.io/inject: "false"`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_labels: BTreeMap<String, String>,
-    /// Service account of the workers. Its token is not mounted; those of clouds are, where their
-    /// webhooks do it.
+    /// Service account of the workers. The Kubernetes token is not mounted. Cloud identity tokens
+    /// are, if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
     )]
     pub service_account_name: Option<String>,
-    /// Environment variables beside the operator's own, such as `HTTPS_PROXY`.
+    /// Environment variables in addition to the operator's own, such as `HTTPS_PROXY`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -181,7 +180,7 @@ pub struct ConnectTopicSettings {
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 1000))]
     pub default_partitions: u32,
-    /// Copies of each partition of a topic that is created.
+    /// Replicas of each partition of a topic that is created.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 99))]
     pub default_replication_factor: u32,
@@ -194,7 +193,7 @@ pub struct ConnectTopicSettings {
     validation = Rule::new("!has(self.initialBackoffMs) || !has(self.maxBackoffMs) || self.initialBackoffMs <= self.maxBackoffMs").message("retry.initialBackoffMs must not be greater than retry.maxBackoffMs")
 )]
 pub struct RetrySettings {
-    /// How often a failed call is tried again.
+    /// Maximum number of retries of a failed call.
     #[serde(default = "max_retries")]
     #[schemars(range(min = 0, max = 1000))]
     pub max_retries: u32,
@@ -202,7 +201,7 @@ pub struct RetrySettings {
     #[serde(default = "initial_backoff_ms")]
     #[schemars(range(min = 1, max = 3_600_000))]
     pub initial_backoff_ms: u32,
-    /// Milliseconds between retries at most.
+    /// Maximum milliseconds between retries.
     #[serde(default = "max_backoff_ms")]
     #[schemars(range(min = 1, max = 3_600_000))]
     pub max_backoff_ms: u32,
@@ -240,7 +239,7 @@ pub struct WorkerMetrics {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub service_monitor_labels: BTreeMap<String, String>,
-    /// How often Prometheus scrapes by the `ServiceMonitor`. Default: as Prometheus is set.
+    /// Scrape interval of the `ServiceMonitor`. Default: Prometheus' global interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 16), regex(pattern = "^[1-9][0-9]*(ms|s|m|h)$"))]
     pub scrape_interval: Option<String>,
@@ -299,35 +298,35 @@ impl Default for WorkerMetrics {
     }
 }
 
-/// What was observed of a connect.
+/// The observed state of a RivvenConnect.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenConnectStatus {
-    /// Where the connect is in its life.
+    /// The lifecycle phase of the RivvenConnect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Why, as a code.
+    /// Machine-readable reason for the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why, for a person.
+    /// Human-readable explanation of the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The generation of the spec that this status is about.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Workers whose pods exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// Ready workers of wanted ones, as `2/3`.
+    /// Ready and desired workers, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
-    /// Running connectors of enabled ones that have not completed, as `4/5`.
+    /// Running and enabled connectors, such as `4/5`. Completed ones are not counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
     /// Label selector of the workers' pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Current conditions; the reference of reasons says what each means.
+    /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -338,12 +337,12 @@ pub struct RivvenConnectStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// A copy of the annotations that the operator needs, for when somebody replaces the object.
+    /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
 }
 
-/// What was observed of a connector.
+/// The observed state of a connector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConnectorStatus {
@@ -355,7 +354,7 @@ pub struct ConnectorStatus {
     /// Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Refused` or `Unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Why it is not running, for a person.
+    /// Why it is not running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// Pod that runs it.
@@ -367,13 +366,13 @@ pub struct ConnectorStatus {
     /// The last error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// How often it was started again, by its worker or with it.
+    /// How often the connector or its worker was restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
     /// Records that a sink has yet to read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// Records a second between the last two checks, rounded up. Only `rivven-worker` reports it.
+    /// Records per second between the last two checks, rounded up. Only `rivven-worker` reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_per_second: Option<u64>,
     /// The PostgreSQL replication slot of a source.

@@ -15,10 +15,10 @@ use super::common::{defaults, yes};
 #[x_kube(
     validation = Rule::new("!has(self.tables) || self.tables.size() == 0 || !has(self.postgresCdc) || !has(self.postgresCdc.tables) || self.postgresCdc.tables.size() == 0").message("tables may be given in the source or in postgresCdc, not in both"),
     validation = Rule::new("[has(self.postgresCdc), has(self.mysqlCdc), has(self.http), has(self.datagen)].filter(x, x).size() <= 1").message("only one typed configuration may be given"),
-    validation = Rule::new("!has(self.postgresCdc) || self.connector == 'postgres-cdc'").message("postgresCdc goes with connector postgres-cdc"),
-    validation = Rule::new("!has(self.mysqlCdc) || self.connector == 'mysql-cdc'").message("mysqlCdc goes with connector mysql-cdc"),
-    validation = Rule::new("!has(self.http) || self.connector == 'http'").message("http goes with connector http"),
-    validation = Rule::new("!has(self.datagen) || self.connector == 'datagen'").message("datagen goes with connector datagen")
+    validation = Rule::new("!has(self.postgresCdc) || self.connector == 'postgres-cdc'").message("postgresCdc requires connector postgres-cdc"),
+    validation = Rule::new("!has(self.mysqlCdc) || self.connector == 'mysql-cdc'").message("mysqlCdc requires connector mysql-cdc"),
+    validation = Rule::new("!has(self.http) || self.connector == 'http'").message("http requires connector http"),
+    validation = Rule::new("!has(self.datagen) || self.connector == 'datagen'").message("datagen requires connector datagen")
 )]
 pub struct SourceConnector {
     /// Unique name among the sources.
@@ -40,7 +40,7 @@ pub struct SourceConnector {
     /// Whether the connector runs.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// Free configuration, with the worker's own keys.
+    /// Free-form configuration, with the worker's own keys.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schemars(schema_with = "free_form")]
     pub config: Map<String, Value>,
@@ -52,7 +52,7 @@ pub struct SourceConnector {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 500))]
     pub tables: Vec<Table>,
-    /// The topic, which exists before the worker starts.
+    /// Settings of the topic, which is created before the worker starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_config: Option<SourceTopic>,
     /// PostgreSQL change data capture.
@@ -74,10 +74,10 @@ pub struct SourceConnector {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("[has(self.s3), has(self.stdout), has(self.elasticsearch), has(self.httpSink)].filter(x, x).size() <= 1").message("only one typed configuration may be given"),
-    validation = Rule::new("!has(self.s3) || self.connector == 's3'").message("s3 goes with connector s3"),
-    validation = Rule::new("!has(self.stdout) || self.connector == 'stdout'").message("stdout goes with connector stdout"),
-    validation = Rule::new("!has(self.elasticsearch) || self.connector == 'elasticsearch'").message("elasticsearch goes with connector elasticsearch"),
-    validation = Rule::new("!has(self.httpSink) || self.connector == 'http' || self.connector == 'http-webhook'").message("httpSink goes with connector http")
+    validation = Rule::new("!has(self.s3) || self.connector == 's3'").message("s3 requires connector s3"),
+    validation = Rule::new("!has(self.stdout) || self.connector == 'stdout'").message("stdout requires connector stdout"),
+    validation = Rule::new("!has(self.elasticsearch) || self.connector == 'elasticsearch'").message("elasticsearch requires connector elasticsearch"),
+    validation = Rule::new("!has(self.httpSink) || self.connector == 'http' || self.connector == 'http-webhook'").message("httpSink requires connector http")
 )]
 pub struct SinkConnector {
     /// Unique name among the sinks.
@@ -89,10 +89,10 @@ pub struct SinkConnector {
     /// Type of the connector, such as `stdout`, `s3`, `http`.
     #[schemars(length(min = 1, max = 63))]
     pub connector: String,
-    /// Topics it reads; `*` stands for any characters.
+    /// Topics it reads; `*` matches any characters.
     #[schemars(length(min = 1, max = 100), inner(length(min = 1, max = 255)))]
     pub topics: Vec<String>,
-    /// Group under which its offsets are kept.
+    /// Consumer group that stores its offsets.
     #[schemars(length(min = 1, max = 255))]
     pub consumer_group: String,
     /// Whether the connector runs.
@@ -110,7 +110,7 @@ pub struct SinkConnector {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub dead_letter_topic: Option<String>,
-    /// Free configuration, with the worker's own keys.
+    /// Free-form configuration, with the worker's own keys.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schemars(schema_with = "free_form")]
     pub config: Map<String, Value>,
@@ -159,7 +159,7 @@ pub struct Table {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 500), inner(length(min = 1, max = 128)))]
     pub columns: Vec<String>,
-    /// Columns whose values are hidden, and what stands in their place. Needs `rivven-worker`.
+    /// Columns to mask, each with its replacement value. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 500))]
     pub column_masks: BTreeMap<String, String>,
@@ -173,7 +173,7 @@ pub struct SourceTopic {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub partitions: Option<u32>,
-    /// Copies of each partition.
+    /// Replicas of each partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub replication_factor: Option<u32>,
@@ -209,7 +209,7 @@ pub struct PostgresCdc {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MysqlCdc {
-    /// Server id of the replica that the connector pretends to be.
+    /// Server ID that the connector uses as a replication client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_i64))]
     pub server_id: Option<u32>,
@@ -234,7 +234,7 @@ pub enum SnapshotMode {
     Never,
     /// Only if there is no offset.
     WhenNeeded,
-    /// Only them: then the source has completed.
+    /// Only existing rows; then the source completes.
     InitialOnly,
 }
 
@@ -259,11 +259,11 @@ pub struct Datagen {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub pattern: Option<String>,
-    /// Records a second.
+    /// Records per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_i64))]
     pub events_per_second: Option<u32>,
-    /// How many records in all: then the source has completed. Without it, it never ends.
+    /// Total number of records, after which the source completes. Default: unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_events: Option<u64>,
@@ -288,7 +288,7 @@ pub struct S3Sink {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub region: Option<String>,
-    /// Endpoint, for stores that are not Amazon's.
+    /// Endpoint of an S3-compatible store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048))]
     pub endpoint: Option<String>,
@@ -369,11 +369,11 @@ pub enum StartOffset {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RateLimit {
-    /// Records a second; 0 is no limit.
+    /// Records per second; 0 is no limit.
     #[serde(default = "no_limit")]
     #[schemars(range(min = 0, max = 9_007_199_254_740_991_i64))]
     pub events_per_second: u64,
-    /// How many may come at once.
+    /// Maximum number of records in a burst.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_007_199_254_740_991_i64))]
     pub burst_capacity: Option<u64>,

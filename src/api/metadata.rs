@@ -15,19 +15,19 @@ const OWN_LABELS: [&str; 4] = [
     "app.kubernetes.io/managed-by",
 ];
 
-/// Labels and annotations of every object that the operator makes.
+/// Labels and annotations of every object that the operator creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))").message("inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"),
-    validation = Rule::new("!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))").message("inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own")
+    validation = Rule::new("!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))").message("inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"),
+    validation = Rule::new("!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))").message("inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator")
 )]
 pub struct InheritedMetadata {
-    /// Labels, beside the operator's own.
+    /// Labels, in addition to the operator's own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations, beside the operator's own.
+    /// Annotations, in addition to the operator's own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub annotations: BTreeMap<String, String>,
@@ -67,9 +67,9 @@ pub(super) fn label_problems(field: &str, labels: &BTreeMap<String, String>) -> 
 pub(super) fn selector_problems(field: &str, labels: &BTreeMap<String, String>) -> Vec<String> {
     let keys = labels.keys().filter(|key| !is_label_key(key));
     let values = labels.iter().filter(|(_, value)| !is_label_value(value));
-    keys.map(|key| format!("{field}: {key:?} is no name of a label"))
+    keys.map(|key| format!("{field}: {key:?} is not a valid label name"))
         .chain(values.map(|(key, value)| {
-            format!("{field}: {value:?}, the value of {key}, is no value of a label")
+            format!("{field}: {value:?}, the value of {key}, is not a valid label value")
         }))
         .collect()
 }
@@ -82,7 +82,7 @@ pub(super) fn annotation_problems(
 ) -> Vec<String> {
     let invalid = annotations.keys().filter(|key| !is_label_key(key));
     let mut problems: Vec<String> = invalid
-        .map(|key| format!("{field}: {key:?} is no name of an annotation"))
+        .map(|key| format!("{field}: {key:?} is not a valid annotation name"))
         .collect();
     problems.extend(reserved(field, annotations, is_own));
     problems
@@ -94,7 +94,7 @@ fn reserved<'a>(
     is_own: impl Fn(&str) -> bool + 'a,
 ) -> impl Iterator<Item = String> + 'a {
     let own = map.keys().filter(move |key| is_own(key));
-    own.map(move |key| format!("{field}: {key} is set by the operator; take it out"))
+    own.map(move |key| format!("{field}: {key} is set by the operator; remove it"))
 }
 
 /// Kubernetes' rule for the value of a label, and for the name in its key.

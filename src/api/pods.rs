@@ -109,7 +109,8 @@ impl PodFields<'_> {
         problems.extend(annotations);
         problems.extend(selector_problems("nodeSelector", self.node_selector));
         problems.extend(
-            invalid.map(|variable| format!("env: {:?} is no name of a variable", variable.name)),
+            invalid
+                .map(|variable| format!("env: {:?} is not a valid variable name", variable.name)),
         );
         problems.extend(resource_problems(self.resources));
         problems.extend(toleration_problems(self.tolerations));
@@ -125,7 +126,7 @@ fn spread_problems(constraints: &[TopologySpreadConstraint]) -> Vec<String> {
         let what = if spread.max_skew < 1 {
             "maxSkew must be at least 1"
         } else if spread.topology_key.is_empty() || !is_label_key(&spread.topology_key) {
-            "topologyKey is no name of a label"
+            "topologyKey is not a valid label name"
         } else if !matches!(
             spread.when_unsatisfiable.as_str(),
             "DoNotSchedule" | "ScheduleAnyway"
@@ -135,9 +136,9 @@ fn spread_problems(constraints: &[TopologySpreadConstraint]) -> Vec<String> {
             .min_domains
             .is_some_and(|min| min < 1 || spread.when_unsatisfiable != "DoNotSchedule")
         {
-            "minDomains must be at least 1 and goes with DoNotSchedule"
+            "minDomains must be at least 1 and requires DoNotSchedule"
         } else if !seen.insert((&spread.topology_key, &spread.when_unsatisfiable)) {
-            "topologyKey and whenUnsatisfiable are those of another entry"
+            "topologyKey and whenUnsatisfiable duplicate another entry"
         } else {
             continue;
         };
@@ -163,7 +164,7 @@ pub(super) fn resource_problems(resources: Option<&ResourceRequirements>) -> Vec
                 || resource.contains('/') && is_label_key(resource))
             {
                 problems.push(format!(
-                    "resources.{list}: {resource:?} is no resource of a container"
+                    "resources.{list}: {resource:?} is not a container resource"
                 ));
             }
             let value = nanos(&quantity.0);
@@ -178,7 +179,7 @@ pub(super) fn resource_problems(resources: Option<&ResourceRequirements>) -> Vec
             }
             if value.is_none_or(|value| value < 0) {
                 problems.push(format!(
-                    "resources.{list}.{resource}: {:?} is not a quantity; write one such as 500m or 2Gi",
+                    "resources.{list}.{resource}: {:?} is not a quantity; use a value such as 500m or 2Gi",
                     quantity.0
                 ));
             }
@@ -238,23 +239,23 @@ fn toleration_problem(toleration: &Toleration) -> Option<&'static str> {
         ),
         (
             key.is_empty() || is_label_key(&key),
-            "key is no name of a taint",
+            "key is not a valid taint key",
         ),
         (
             !exists || value.is_empty(),
             "with operator Exists there must be no value",
         ),
-        (is_label_value(&value), "value is no value of a taint"),
+        (is_label_value(&value), "value is not a valid taint value"),
         (
             matches!(
                 effect.as_str(),
                 "" | "NoSchedule" | "PreferNoSchedule" | "NoExecute"
             ),
-            "effect is none of NoSchedule, PreferNoSchedule and NoExecute",
+            "effect must be NoSchedule, PreferNoSchedule or NoExecute",
         ),
         (
             toleration.toleration_seconds.is_none() || effect == "NoExecute",
-            "tolerationSeconds goes with effect NoExecute",
+            "tolerationSeconds requires effect NoExecute",
         ),
     ];
     rules

@@ -46,7 +46,7 @@ impl RivvenClusterSpec {
         let mut problems = name_problems("cluster", name, CLUSTER_NAME_LIMIT);
         if !is_tag(&self.version) {
             problems.push(format!(
-                "version: {:?} is no tag of an image; write one such as 0.0.22",
+                "version: {:?} is not a valid image tag; use a value such as 0.0.22",
                 self.version
             ));
         }
@@ -65,7 +65,7 @@ impl RivvenClusterSpec {
         let storage_bytes = match bytes(&self.storage.size) {
             Some(0) | None => {
                 problems.push(format!(
-                    "storage.size: {:?} is not a size that a volume can have; write one such as 10Gi",
+                    "storage.size: {:?} is not a valid volume size; use a value such as 10Gi",
                     self.storage.size
                 ));
                 0
@@ -91,7 +91,7 @@ impl RivvenClusterSpec {
         }
         if self.tls.cert_secret_name.is_some() && self.tls.issuer_ref.is_some() {
             problems.push(
-                "tls: certSecretName and issuerRef exclude each other; take one out".to_owned(),
+                "tls: certSecretName and issuerRef exclude each other; remove one".to_owned(),
             );
         }
         problems.extend(self.auth_problems());
@@ -166,7 +166,7 @@ impl RivvenClusterSpec {
         }
         match bytes(&auto.max) {
             None => Some(format!(
-                "storage.autoExpand.max: {:?} is no size; write one such as 100Gi",
+                "storage.autoExpand.max: {:?} is not a valid size; use a value such as 100Gi",
                 auto.max
             )),
             Some(max) if max < storage_bytes => Some(format!(
@@ -206,11 +206,11 @@ impl RivvenClusterSpec {
                 auth.enabled
                     && auth.mechanism == Some(AuthMechanism::Mtls)
                     && !(self.tls.enabled && self.tls.client_ca_secret_name.is_some()),
-                "auth.mechanism: mtls needs tls.enabled and tls.clientCaSecretName, by which client certificates are verified",
+                "auth.mechanism: mtls needs tls.enabled and tls.clientCaSecretName, to verify client certificates",
             ),
             (
                 auth.rbac.enabled && !auth.enabled,
-                "auth.rbac: needs auth.enabled; rules are about who somebody is",
+                "auth.rbac: needs auth.enabled, because rules apply to authenticated clients",
             ),
             (
                 auth.rbac.enabled && auth.rbac.config_map_name.is_none(),
@@ -268,7 +268,7 @@ impl RivvenClusterSpec {
         let host = self.ingress.as_ref().map_or("", |ingress| &ingress.host);
         if host.parse::<std::net::IpAddr>().is_ok() {
             problems.push(format!(
-                "ingress.host: {host} is an address; an Ingress serves a name"
+                "ingress.host: {host} is an address; an Ingress needs a host name"
             ));
         }
         problems
@@ -307,7 +307,7 @@ fn source_range_problem(access: &ExternalAccessSpec) -> Option<String> {
         .iter()
         .find(|range| range.parse::<ipnet::IpNet>().is_err())?;
     Some(format!(
-        "{FIELD}: {wrong:?} is not a CIDR range; write one such as 203.0.113.0/24"
+        "{FIELD}: {wrong:?} is not a CIDR range; use a value such as 203.0.113.0/24"
     ))
 }
 
@@ -315,7 +315,7 @@ fn reserved_variables<'a>(env: &'a [EnvVar], reserved: &'a [&str]) -> impl Itera
     env.iter().filter_map(|EnvVar { name, .. }| {
         let prefix = reserved.iter().find(|prefix| name.starts_with(**prefix))?;
         Some(format!(
-            "env: {name} begins with {prefix}, which is reserved for the operator; take it out"
+            "env: {name} begins with {prefix}, which is reserved for the operator; remove it"
         ))
     })
 }
@@ -361,10 +361,10 @@ impl RivvenConnectSpec {
             sources.chain(self.sinks.iter().map(|sink| ("sinks", sink.name.as_str())))
         {
             if !seen.insert((field, name)) {
-                problems.push(format!("{field}: the name {name} is there twice"));
+                problems.push(format!("{field}: the name {name} is used twice"));
             }
             if !is_connector_name(name) {
-                problems.push(format!("{field}: {name:?} is no name of a connector"));
+                problems.push(format!("{field}: {name:?} is not a valid connector name"));
             }
         }
         if self.tls.enabled && self.tls.cert_secret_name.is_none() && self.tls.issuer_ref.is_none()
@@ -408,7 +408,7 @@ impl RivvenConnectSpec {
     /// Returns a message for each setting that this operator release does not support.
     pub fn unsupported(&self) -> Vec<String> {
         let why =
-            "tls.clientCaSecretName: not supported by this release of the operator; take it out";
+            "tls.clientCaSecretName: not supported by this release of the operator; remove it";
         self.tls
             .client_ca_secret_name
             .iter()
@@ -464,7 +464,7 @@ fn until_problem(until: Option<&str>, point: Option<&str>) -> Option<String> {
     }
     chrono::DateTime::parse_from_rfc3339(until).err().map(|_| {
         format!(
-            "until: {until:?} is not a time with a zone; write one such as 2026-12-18T09:41:07Z"
+            "until: {until:?} is not a time with a zone; use a value such as 2026-12-18T09:41:07Z"
         )
     })
 }

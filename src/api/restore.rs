@@ -12,13 +12,13 @@ use super::common::{BlockedBy, Phase, is_false};
 use super::metadata::InheritedMetadata;
 use super::pods::{Scheduling, SecurityContextSpec};
 
-/// Writes saved records into a RivvenCluster that runs, once.
+/// A one-time restore of saved records into a running RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
     version = "v1alpha1",
     kind = "RivvenRestore",
-    doc = "Writes saved records into a RivvenCluster that runs, once.",
+    doc = "A one-time restore of saved records into a running RivvenCluster.",
     namespaced,
     status = "RivvenRestoreStatus",
     shortname = "rvr",
@@ -32,8 +32,8 @@ use super::pods::{Scheduling, SecurityContextSpec};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
-    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: the names of pods are made from it"),
-    validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods are made from it")
+    validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: the names of pods are derived from it"),
+    validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods are derived from it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenRestoreSpec {
@@ -52,15 +52,15 @@ pub struct RivvenRestoreSpec {
     /// Which topics are restored, by their saved names. Default: all.
     #[serde(default)]
     pub topics: TopicChoice,
-    /// New names of topics, by their saved ones.
+    /// Maps saved topic names to new names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 100))]
     pub rename: BTreeMap<String, String>,
-    /// Only tell what would be written. Set to false, it is written.
+    /// Only report what would be written. Set it to false afterwards to restore.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dry_run: bool,
-    /// Service account of the pods, for clouds that give access by it. Its token is not mounted;
-    /// those of clouds are, where their webhooks do it.
+    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not
+    /// mounted. Cloud identity tokens are, if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
@@ -70,7 +70,7 @@ pub struct RivvenRestoreSpec {
     /// User and group of the pods.
     #[serde(default)]
     pub security_context: SecurityContextSpec,
-    /// Labels and annotations of the Job and its pods, for policies that ask for them.
+    /// Labels and annotations of the Job and its pods.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
     /// Where the pods run.
@@ -78,45 +78,45 @@ pub struct RivvenRestoreSpec {
     pub scheduling: Scheduling,
 }
 
-/// What was observed of a restore.
+/// The observed state of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenRestoreStatus {
-    /// Where the restore is in its life.
+    /// The lifecycle phase of the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Why, as a code.
+    /// Machine-readable reason for the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why, for a person.
+    /// Human-readable explanation of the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The generation of the spec that this status is about.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// How much of the records is written, such as `42%`, while that is under way.
+    /// Progress of the running restore, such as `42%`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// When it was done, or tried.
+    /// When the restore or dry run finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Time>,
     /// Records that were written or, in a dry run, would be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written: Option<u64>,
-    /// Records that were there, as an earlier attempt left them.
+    /// Records that an earlier attempt had already written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub there: Option<u64>,
     /// Written records that have lost their headers: the broker's protocol cannot carry them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headers_lost: Option<u64>,
-    /// Current conditions; the reference of reasons says what each means.
+    /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// A copy of the annotations that the operator needs, for when somebody replaces the object.
+    /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
 }

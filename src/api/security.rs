@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{defaults, is_false};
 
-/// TLS to clients and between brokers.
+/// TLS for clients and between brokers. For a released broker (0.0.22), a proxy in its pod
+/// terminates TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.certSecretName) || has(self.issuerRef)").message("tls.enabled needs certSecretName or issuerRef"),
-    validation = Rule::new("!has(self.certSecretName) || !has(self.issuerRef)").message("tls.certSecretName and tls.issuerRef exclude each other: what an issuer makes goes into a Secret of its own")
+    validation = Rule::new("!has(self.certSecretName) || !has(self.issuerRef)").message("tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret")
 )]
 pub struct TlsSpec {
     /// Use TLS.
@@ -21,10 +22,10 @@ pub struct TlsSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub cert_secret_name: Option<String>,
-    /// Issuer of a cert-manager Certificate that the operator makes.
+    /// Issuer of a cert-manager Certificate that the operator creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
-    /// Secret with the `ca.crt` by which client certificates are verified. Set: clients must show
+    /// Secret with the `ca.crt` that verifies client certificates. If set, clients must present
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -85,35 +86,33 @@ defaults! {
     validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.mechanism)").message("auth.enabled needs a mechanism"),
     validation = Rule::new("!has(self.mechanism) || self.mechanism != 'scram' || has(self.scramSecretName)").message("auth.mechanism scram needs scramSecretName"),
     validation = Rule::new("!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)").message("auth.mechanism token needs tokenSecretName"),
-    validation = Rule::new("!has(self.rbac) || !has(self.rbac.enabled) || !self.rbac.enabled || (has(self.enabled) && self.enabled)").message("auth.rbac needs auth.enabled: rules are about who somebody is")
+    validation = Rule::new("!has(self.rbac) || !has(self.rbac.enabled) || !self.rbac.enabled || (has(self.enabled) && self.enabled)").message("auth.rbac needs auth.enabled: rules apply to authenticated clients")
 )]
 pub struct AuthSpec {
-    /// Demand authentication.
+    /// Require authentication.
     #[serde(default)]
     pub enabled: bool,
-    /// How clients prove who they are. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`,
-    /// `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol has no request
-    /// that carries one.
+    /// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram`
+    /// needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<AuthMechanism>,
-    /// Secret with the users, as the broker's documents have them, under the key `users.yaml`, and
-    /// with the operator's own login, one of them, under `username` and `password`. Brokers restart
-    /// in order when `users.yaml` changes.
+    /// Secret with the broker's user file under `users.yaml`, and the operator's login, which must
+    /// be one of those users, under `username` and `password`. A change of `users.yaml` restarts
+    /// the brokers one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scram_secret_name: Option<String>,
-    /// Secret with the tokens. Nothing reads it, as mechanism `token` is refused.
+    /// Secret with the tokens. Unused, because mechanism `token` is refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub token_secret_name: Option<String>,
-    /// Rules of who may do what.
+    /// Role-based access control.
     #[serde(default)]
     pub rbac: RbacSpec,
 }
 
-/// How clients prove who they are. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`,
-/// `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol has no request that
-/// carries one.
+/// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram`
+/// needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthMechanism {
@@ -125,7 +124,7 @@ pub enum AuthMechanism {
     Token,
 }
 
-/// Rules of who may do what.
+/// Role-based access control.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -135,8 +134,8 @@ pub struct RbacSpec {
     /// Enforce rules.
     #[serde(default, skip_serializing_if = "is_false")]
     pub enabled: bool,
-    /// ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart in order when its
-    /// content changes.
+    /// ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart one at a time when
+    /// its content changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),

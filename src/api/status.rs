@@ -8,41 +8,41 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, Phase};
 
-/// What was observed of a cluster.
+/// The observed state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenClusterStatus {
-    /// Where the cluster is in its life.
+    /// The lifecycle phase of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Why, as a code.
+    /// Machine-readable reason for the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why, for a person.
+    /// Human-readable explanation of the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The generation of the spec that this status is about.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Brokers whose pods exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// Brokers that are ready and answered that they are well.
+    /// Brokers that are ready and report that they are healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<u32>,
-    /// Ready brokers of wanted ones, as `2/3`.
+    /// Ready and desired brokers, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
     /// Label selector of the brokers' pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Version that the brokers report of themselves; several while they differ.
+    /// Version that the brokers report; several while they differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Capacity of a broker's volume: the smallest, while they differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,
-    /// Current conditions; the reference of reasons says what each means.
+    /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -53,15 +53,15 @@ pub struct RivvenClusterStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// The steps that will come, in order, as things are now.
+    /// The next steps, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plan: Vec<PlannedStep>,
-    /// A copy of the annotations that the operator needs, for when somebody replaces the object.
+    /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
 }
 
-/// A step that will come.
+/// A planned step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedStep {
@@ -71,7 +71,7 @@ pub struct PlannedStep {
     pub on: String,
 }
 
-/// What was observed of a broker.
+/// The observed state of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
@@ -88,26 +88,25 @@ pub struct BrokerStatus {
     /// Revision of the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
-    /// Ready, and the broker answered that it is well.
+    /// Whether the pod is ready and the broker reports that it is healthy.
     pub ready: bool,
-    /// The controller's leader.
+    /// Whether this broker is the controller's leader.
     #[serde(default)]
     pub leader: bool,
-    /// How often the container was started again.
+    /// How often the container was restarted.
     #[serde(default)]
     pub restarts: u32,
-    /// What is wrong or waited for, as a code.
+    /// Machine-readable reason why the broker is failing or waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What is wrong or waited for, for a person.
+    /// Human-readable explanation of the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// What holds back the next step on it.
+    /// What blocks the next step for this broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// Where clients from outside reach it, as `host:port`: what its load balancer or its node was
-    /// given. The broker does not know these addresses, so clients must be told them: what it tells
-    /// of the cluster are addresses inside.
+    /// External address of the broker, as `host:port` of its load balancer or node. Configure
+    /// clients with it: brokers advertise only internal addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub external: Vec<String>,
     /// Its volume.
@@ -115,19 +114,18 @@ pub struct BrokerStatus {
     pub volume: Option<VolumeStatus>,
 }
 
-/// What was observed of a volume.
+/// The observed state of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeStatus {
     /// Name of the claim.
     pub claim: String,
-    /// It is bound.
+    /// Whether the claim is bound.
     pub bound: bool,
     /// Its capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<String>,
-    /// How full it is, as `85%`, in steps of 5. Only where the operator may ask the kubelets
-    /// (`volumeFigures` of its chart).
+    /// Usage in steps of 5, such as `85%`. Needs `volumeFigures` in the operator's chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
 }

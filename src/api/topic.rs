@@ -74,27 +74,27 @@ pub struct RivvenTopicSpec {
         length(min = 1, max = 255),
         regex(pattern = "^[a-zA-Z0-9][a-zA-Z0-9._-]*$")
     )]
-    #[x_kube(validation = Rule::new("!(self in ['wal', 'raft', 'offsets'])").message("wal, raft and offsets are directories of the broker's own: choose another topicName"))]
+    #[x_kube(validation = Rule::new("!(self in ['wal', 'raft', 'offsets'])").message("wal, raft and offsets are reserved for the broker's directories: choose another topicName"))]
     pub topic_name: Option<String>,
     /// Number of partitions. May grow, never shrink.
     #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 1000))]
     pub partitions: u32,
-    /// Copies of each partition.
+    /// Replicas of each partition.
     #[serde(default = "replication_factor")]
     #[schemars(range(min = 1, max = 99))]
     pub replication_factor: u32,
     /// Configuration of the topic.
     #[serde(default)]
     pub config: TopicConfig,
-    /// Access rules. Enforced only by brokers that can; the condition `AclsApplied` tells.
+    /// Access rules. Not every broker version enforces them: see the condition `AclsApplied`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["principal".into()]))]
     pub acls: Vec<TopicAcl>,
-    /// Delete the topic, and its records, when this object is deleted. Only ever a topic that this
-    /// object made or adopted, and only if no other RivvenTopic of the namespace is about it: that
-    /// one takes it over.
+    /// Delete the topic and its records when this object is deleted. Applies only to a topic that
+    /// this object created or adopted. If another RivvenTopic in the namespace names the same
+    /// topic, it takes the topic over instead.
     #[serde(default, skip_serializing_if = "is_false")]
     pub delete_on_remove: bool,
     /// Labels of the topic's metrics.
@@ -107,7 +107,7 @@ pub struct RivvenTopicSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicConfig {
-    /// How long records are kept, in milliseconds; -1 is for ever.
+    /// How long records are kept, in milliseconds; -1 is forever.
     #[serde(default = "retention_ms")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub retention_ms: i64,
@@ -122,10 +122,10 @@ pub struct TopicConfig {
     /// What happens to old records.
     #[serde(default)]
     pub cleanup_policy: CleanupPolicy,
-    /// How the broker compresses.
+    /// Compression that the broker applies.
     #[serde(default)]
     pub compression_type: CompressionType,
-    /// How many copies must be in sync for a write to be acknowledged.
+    /// How many replicas must be in sync for a write to be acknowledged.
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: i32,
@@ -177,7 +177,7 @@ pub enum CleanupPolicy {
     CompactDelete,
 }
 
-/// How the broker compresses.
+/// Compression that the broker applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(missing_docs, reason = "each is the name of its algorithm")]
@@ -217,32 +217,32 @@ pub enum AclOperation {
     All,
 }
 
-/// What was observed of a topic.
+/// The observed state of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenTopicStatus {
-    /// Where the topic is in its life.
+    /// The lifecycle phase of the topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Why, as a code.
+    /// Machine-readable reason for the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why, for a person.
+    /// Human-readable explanation of the phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The generation of the spec that this status is about.
+    /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The topic's name at the broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_name: Option<String>,
-    /// The cluster on which it was read.
+    /// UID of the cluster that this status was read from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_uid: Option<String>,
     /// Number of partitions, as read from the broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
-    /// Copies of each partition, as read from the broker.
+    /// Replicas of each partition, as read from the broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<u32>,
     /// Configuration, as read from the broker.
@@ -251,14 +251,14 @@ pub struct RivvenTopicStatus {
     /// Labels of the topic's metrics.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topic_labels: BTreeMap<String, String>,
-    /// Current conditions; the reference of reasons says what each means.
+    /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// A copy of the annotations that the operator needs, for when somebody replaces the object.
+    /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
 }

@@ -70,7 +70,7 @@ pub(crate) async fn record_success(
         .annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
         .await?;
     Ok(format!(
-        "noted that all records until {} are saved",
+        "recorded that all records until {} are saved",
         success.until
     ))
 }

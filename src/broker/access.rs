@@ -99,7 +99,7 @@ impl Access {
             // TLS and the `Host` header use the name without the trailing dot.
             Self::Direct => dial((names::dialled(&address.host), port)).await,
             Self::PortForward(client) => forward(client, address, port).await,
-            Self::Nobody => Err(Error::Unreachable("brokers are not asked".to_owned())),
+            Self::Nobody => Err(Error::Unreachable("broker access is disabled".to_owned())),
             Self::Mapped(map) => dial(map(address, port)).await,
             Self::Piped(pipes) => Ok(Box::new(pipes(address, port))),
         }

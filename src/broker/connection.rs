@@ -100,7 +100,7 @@ impl Connection {
 
 /// Returns the error for a response of the wrong type. Omits the response, which may hold records.
 pub(super) fn unexpected(asked: &str, _: &Response) -> Error {
-    Error::Protocol(format!("an answer to {asked} of another kind"))
+    Error::Protocol(format!("an unexpected type of answer to {asked}"))
 }
 
 fn framed(body: &[u8]) -> Result<Vec<u8>, Error> {

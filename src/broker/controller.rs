@@ -72,7 +72,7 @@ impl Brokers {
             register_address(self, leader, token, to).await?;
             if hand_over(self, leader, token, to).await? == Handover::AddressUnknown {
                 return Err(Error::refused(format!(
-                    "the controller's leader was told where {to} is, and does not know it"
+                    "the controller's leader has not registered the address of {to}"
                 )));
             }
         }
@@ -143,7 +143,7 @@ async fn register_address(
     let node = nodes
         .into_iter()
         .find(|node| node.is_voter && node.id == raft_id(node_id));
-    let node = node.ok_or_else(|| Error::refused(format!("{node_id} is no voter")))?;
+    let node = node.ok_or_else(|| Error::refused(format!("{node_id} is not a voter")))?;
     brokers
         .add_learner(
             leader,

@@ -168,7 +168,7 @@ impl Request for DescribePartitions<'_> {
             let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
             if count > MAX_PARTITIONS {
                 return Err(Error::Protocol(format!(
-                    "{count} partitions, where {MAX_PARTITIONS} are the most"
+                    "{count} partitions, but the limit is {MAX_PARTITIONS}"
                 )));
             }
             let partitions: Vec<_> = topics

@@ -17,7 +17,7 @@ pub enum Error {
     #[error("the broker did not answer within {0:?}")]
     Timeout(Duration),
     /// The response is malformed or unexpected.
-    #[error("the broker's answer makes no sense: {0}")]
+    #[error("the broker's answer is invalid: {0}")]
     Protocol(String),
     /// The broker rejected the request.
     #[error("{words}")]

@@ -126,7 +126,7 @@ async fn write_and_read(broker: &Connection, topic: &str, value: Bytes) -> Resul
     };
     let Response::Published { offset, .. } = broker.exchange(record).await? else {
         return Err(Error::Protocol(
-            "an answer to publish of another kind".to_owned(),
+            "an unexpected type of answer to publish".to_owned(),
         ));
     };
     let read = Wire::Consume {

@@ -127,7 +127,7 @@ impl Walk<'_> {
 }
 
 fn truncated() -> Error {
-    Error::Protocol("an answer that is cut short".to_owned())
+    Error::Protocol("a truncated answer".to_owned())
 }
 
 #[cfg(test)]

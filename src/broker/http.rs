@@ -226,7 +226,7 @@ struct Cause {
 fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Error {
     if status == StatusCode::UNAUTHORIZED {
         return Error::refused(format!(
-            "AUTHORIZATION_FAILED: {path} does not take the cluster's token"
+            "AUTHORIZATION_FAILED: {path} rejects the cluster's token"
         ));
     }
     let body = serde_json::from_slice::<Cause>(body);

@@ -141,9 +141,9 @@ impl Login {
             .and_then(|proof| BASE64.decode(proof).ok())
             .unwrap_or_default();
         let server = hmac(&key, b"Server Key")?.finalize().into_bytes();
-        hmac(&server, auth.as_bytes())?.verify_slice(&proof).map_err(|_| {
-            refused("it does not prove that it knows the password itself, so it may be another than it seems")
-        })
+        hmac(&server, auth.as_bytes())?
+            .verify_slice(&proof)
+            .map_err(|_| refused("its server signature is wrong, so its identity is not verified"))
     }
 
     /// Derives the key for this salt. One is cached, because a cluster's brokers share their users.
@@ -193,21 +193,19 @@ fn parse_challenge(challenge: &str, nonce: &str) -> Result<(String, Vec<u8>, u32
         value("s=").and_then(|salt| BASE64.decode(salt).ok()),
         value("i=").and_then(|rounds| rounds.parse().ok()),
     ) else {
-        return Err(refused("its challenge makes no sense"));
+        return Err(refused("its challenge is invalid"));
     };
     if !ROUNDS.contains(&rounds) {
         let (least, most) = ROUNDS.into_inner();
         return Err(refused(&format!(
-            "it asks for {rounds} rounds of key derivation, and {least} to {most} are given"
+            "it asks for {rounds} rounds of key derivation, but only {least} to {most} are allowed"
         )));
     }
     Ok((whole.to_owned(), salt, rounds))
 }
 
 fn refused(why: &str) -> Error {
-    let words = one_line(&format!(
-        "the broker does not take the operator's login: {why}"
-    ));
+    let words = one_line(&format!("the broker rejects the operator's login: {why}"));
     Error::Refused {
         class: Class::Unauthorized,
         words,

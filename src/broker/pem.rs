@@ -97,7 +97,7 @@ fn diagnose(pem: &[u8]) -> Option<&'static str> {
         ),
         (
             contains(b"ENCRYPTED"),
-            "is encrypted, and brokers know no passphrase: decrypt it, for example with openssl",
+            "is encrypted, and brokers do not support passphrases: decrypt it, for example with openssl",
         ),
     ];
     shapes

@@ -404,7 +404,7 @@ pub(super) mod tests {
         assert!(proofs == 0 && why.contains("2000001 rounds"), "{why}");
         for imposter in ["v=", "v=AAAA", "ok"] {
             let (proofs, why) = tried(&login(), 4096, imposter).await;
-            assert!(proofs == 1 && why.contains("does not prove"), "{why}");
+            assert!(proofs == 1 && why.contains("signature is wrong"), "{why}");
         }
         assert_eq!(format!("{:?}", login()), "Login(…)");
     }

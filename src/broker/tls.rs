@@ -133,7 +133,7 @@ impl Certificate {
         let key = pem::private_key("tls.key", key)?;
         let authority = authority.filter(|authority| !authority.trim_ascii().is_empty());
         if clients.is_some() && authority.is_none() {
-            return Err("ca.crt is missing beside tls.crt: where clients must show a certificate, brokers show theirs to each other, and need its authority".to_owned());
+            return Err("ca.crt is missing beside tls.crt: with mutual TLS, brokers need it to verify each other's certificates".to_owned());
         }
         let mut trusted = match authority {
             Some(authority) => pem::authorities("ca.crt", authority)?,

@@ -43,7 +43,7 @@ pub fn check_name(topic: &str) -> Result<(), String> {
     }
     if RESERVED.contains(&topic) {
         return Err(format!(
-            "{topic:?} is a directory of the broker's own; choose another name"
+            "{topic:?} is reserved for a directory of the broker; choose another name"
         ));
     }
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
@@ -81,16 +81,16 @@ pub fn check(key: &str, value: &str) -> Result<String, String> {
             "delete" | "compact" => Ok(value.to_owned()),
             "compact,delete" | "delete,compact" => Ok("compact,delete".to_owned()),
             _ => Err(format!(
-                "{value:?} is none of delete, compact and delete,compact"
+                "{value:?} must be delete, compact or delete,compact"
             )),
         },
         "compression.type" => match value {
             "none" | "producer" | "lz4" | "zstd" | "snappy" | "gzip" => Ok(value.to_owned()),
             _ => Err(format!(
-                "{value:?} is none of none, producer, gzip, snappy, lz4 and zstd"
+                "{value:?} must be none, producer, gzip, snappy, lz4 or zstd"
             )),
         },
-        _ => Err(format!("the broker knows no key {key:?}")),
+        _ => Err(format!("the broker does not support the key {key:?}")),
     }
 }
 

@@ -78,7 +78,7 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
         connect::State::Refused(refusal) => Some(refusal.message.clone()),
         connect::State::Waiting(why) | connect::State::Unknown(why) => Some(why.clone()),
         connect::State::Completed => {
-            Some("it has ended by itself; to run it again, change it or delete its Job".to_owned())
+            Some("it has completed; to run it again, change it or delete its Job".to_owned())
         }
         connect::State::Running | connect::State::Failing(_) => None,
     };

@@ -15,7 +15,7 @@ pub enum ObserveError {
     },
     /// The API server does not know the kind.
     #[error(
-        "the API server knows no {kind} of {group}: install what brings it, or take out of the spec what asks for it"
+        "the API server does not serve {kind} of {group}: install its CRD, or remove the field that needs it"
     )]
     NoSuchKind {
         /// The API group.

@@ -166,7 +166,8 @@ impl Kubelets {
             (None, Err(why)) => why,
             (None, Ok(())) if running.is_none() => "its broker does not run".to_owned(),
             (None, Ok(())) if since.is_some_and(|since| runs_for(since) > TTL) => {
-                "the kubelet tells nothing of it, so its storage driver may not either".to_owned()
+                "the kubelet reports no usage for it; its storage driver may not support that"
+                    .to_owned()
             }
             (None, Ok(())) => "its broker has just started".to_owned(),
         };
@@ -213,7 +214,7 @@ impl Kubelets {
                     late,
                 )),
             },
-            Err(closed) => Err(Failure::new("the operator is ending", closed)),
+            Err(closed) => Err(Failure::new("the operator is shutting down", closed)),
         };
         let result = match answer {
             Ok(summary) => {
@@ -222,10 +223,10 @@ impl Kubelets {
             }
             Err(Failure { message, full }) => {
                 let message = Err(format!(
-                    "the kubelet of node {node} cannot be asked: {message}"
+                    "the kubelet of node {node} cannot be queried: {message}"
                 ));
                 if outcome.borrow().as_ref() != Some(&message) {
-                    warn!(%node, error = full, "a kubelet cannot be asked how full volumes are");
+                    warn!(%node, error = full, "volume usage cannot be read from a kubelet");
                 }
                 message
             }
@@ -423,7 +424,7 @@ impl Inner {
             .await;
         let message = || {
             format!(
-                "the API server gives no token for ServiceAccount {}",
+                "the API server issues no token for ServiceAccount {}",
                 self.account
             )
         };

@@ -10,7 +10,7 @@ use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
 use crate::api::Allowed;
 
-/// The Rivven operator: clusters, topics and connectors as guarded state machines.
+/// The Kubernetes operator for Rivven clusters, topics, connectors and backups.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "rivven-operator",
@@ -32,8 +32,7 @@ pub struct Cli {
 pub enum Command {
     /// Print the custom resource definitions as YAML.
     Crd,
-    /// Ask a URL once and exit 0 if it answers with success: a client for an image that has no
-    /// shell.
+    /// Request a URL once and exit 0 on success. For probes in an image without a shell.
     Probe(ProbeArgs),
     /// Write a record to a broker and read it back.
     Exchange(ExchangeArgs),
@@ -45,7 +44,7 @@ pub struct ProbeArgs {
     /// An http:// URL.
     #[arg(long)]
     pub url: http::Uri,
-    /// After how many seconds to give up.
+    /// Timeout in seconds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=300))]
     pub timeout_seconds: u64,
 }
@@ -53,14 +52,13 @@ pub struct ProbeArgs {
 /// With whom.
 #[derive(Clone, Debug, Args, PartialEq, Eq)]
 pub struct ExchangeArgs {
-    /// Where clients reach the broker.
+    /// The broker's client address.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub broker: (String, u16),
-    /// Write to a topic that exists, and leave the record there. Without it a topic is made for the
-    /// record, and deleted.
+    /// Write to this existing topic, and leave the record there. Default: a temporary topic.
     #[arg(long, requires = "action")]
     pub topic: Option<String>,
-    /// What the record says.
+    /// The record's value.
     #[arg(long, requires = "topic", group = "action")]
     pub text: Option<String>,
     /// Print the first 100 records of the topic's first partition, and write none.
@@ -122,7 +120,7 @@ pub struct RunArgs {
     #[arg(long, env = "CLUSTER_DOMAIN", default_value = "cluster.local", value_parser = dns_name)]
     pub cluster_domain: String,
 
-    /// How often every object is looked at again, from caches, even if nothing changed.
+    /// How often every object is reconciled from the caches, even if nothing changed.
     #[arg(
         long,
         env = "RESYNC_SECONDS",
@@ -132,8 +130,8 @@ pub struct RunArgs {
     )]
     pub resync_seconds: u64,
 
-    /// The service account, in the operator's namespace, as which kubelets are asked how full the
-    /// brokers' volumes are; empty: they are not asked.
+    /// The service account, in the operator's namespace, that reads volume usage from the kubelets.
+    /// Empty: usage is not collected.
     #[arg(
         long,
         env = "VOLUME_FIGURES_ACCOUNT",
@@ -155,8 +153,7 @@ pub struct RunArgs {
     )]
     pub backup_image: String,
 
-    /// What specs may ask for, as JSON like the values `allowed` of the chart; what is not said is
-    /// allowed.
+    /// What specs may use, as JSON like the chart's `allowed` values. Anything omitted is allowed.
     #[arg(
         long,
         env = "ALLOWED",
@@ -166,7 +163,7 @@ pub struct RunArgs {
     )]
     pub allowed: Allowed,
 
-    /// How log lines look.
+    /// The log format.
     #[arg(long, env = "LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
 
@@ -197,12 +194,12 @@ pub enum BrokerAccess {
     PortForward,
 }
 
-/// How log lines look.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// For people.
     Text,
-    /// For machines: one JSON object a line.
+    /// For machines: one JSON object per line.
     Json,
 }
 

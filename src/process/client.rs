@@ -190,7 +190,7 @@ impl Reader {
             let mut limits = page.pages.limits.lock();
             limits.insert(page.list.clone(), fewer);
             let message = format!(
-                "{} objects of {} take more than {} MiB; {fewer} are read at once from now on",
+                "{} objects of {} take more than {} MiB; the page size is now {fewer}",
                 page.objects,
                 page.list,
                 MAX_PAGE_BYTES / 1024 / 1024
@@ -205,6 +205,6 @@ impl Reader {
 }
 
 fn timed_out(idle: Duration) -> BoxError {
-    let message = format!("the API server was silent for {} s", idle.as_secs_f32());
+    let message = format!("the API server sent nothing for {} s", idle.as_secs_f32());
     io::Error::new(io::ErrorKind::TimedOut, message).into()
 }

@@ -33,13 +33,13 @@ pub(super) const RECONCILES: Description = describe(
     "rivven_operator_reconciles_total",
     "counter",
     &["kind", "outcome"],
-    "Reconciles by how they ended: converged, progressing, waiting, failed or skipped",
+    "Reconciles by result: converged, progressing, waiting, failed or skipped",
 );
 pub(super) const ERRORS: Description = describe(
     "rivven_operator_reconcile_errors_total",
     "counter",
     &["kind", "category"],
-    "Reconciles that failed, by where the fault is: kubernetes, conflict, broker, timeout or internal",
+    "Failed reconciles by cause: kubernetes, conflict, broker, timeout or internal",
 );
 pub(super) const DURATION: Description = describe(
     "rivven_operator_reconcile_duration_seconds",
@@ -51,7 +51,7 @@ pub(super) const PHASE: Description = describe(
     "rivven_operator_object_phase",
     "gauge",
     &["kind", "namespace", "name", "phase"],
-    "1, with the phase an object is in",
+    "1 for the current phase of an object",
 );
 pub(super) const TRANSITIONS: Description = describe(
     "rivven_operator_transitions_total",
@@ -69,13 +69,13 @@ pub(super) const STEPS: Description = describe(
     "rivven_operator_steps_total",
     "counter",
     &["kind", "step", "outcome"],
-    "Steps carried out, by how they ended: done, unchanged, moved (the world had changed, nothing was written) or failed",
+    "Steps by result: done, unchanged, moved (the object had changed meanwhile; nothing was written) or failed",
 );
 pub(super) const CONDITION: Description = describe(
     "rivven_operator_condition",
     "gauge",
     &["kind", "namespace", "name", "type", "status", "reason"],
-    "1 for each condition of an object that calls for attention, with its status; Progressing and Degraded are left out",
+    "1 for each condition of an object that needs attention, with its status; Progressing and Degraded are left out",
 );
 pub(super) const BLOCKED: Description = describe(
     "rivven_operator_blocked",
@@ -87,7 +87,7 @@ pub(super) const CALLS: Description = describe(
     "rivven_operator_broker_calls_total",
     "counter",
     &["operation", "outcome"],
-    "Requests to brokers, by how they ended: ok, refused, unavailable or timeout",
+    "Requests to brokers, by result: ok, refused, unavailable or timeout",
 );
 pub(super) const CALL_DURATION: Description = describe(
     "rivven_operator_broker_call_duration_seconds",
@@ -118,15 +118,15 @@ pub(super) const TOPIC_PARTITIONS: Description =
     topic("rivven_topic_partitions", "Partitions of a topic");
 pub(super) const TOPIC_REPLICAS: Description = topic(
     "rivven_topic_replicas",
-    "The least number of replicas of a topic's partitions, where brokers replicate",
+    "Lowest replica count among a topic's partitions; only for brokers that replicate",
 );
 pub(super) const TOPIC_IN_SYNC: Description = topic(
     "rivven_topic_in_sync_replicas",
-    "The least number of replicas in sync of a topic's partitions, where brokers replicate; as old as a resync",
+    "Lowest in-sync replica count among a topic's partitions; only for brokers that replicate; updated at each resync",
 );
 pub(super) const TOPIC_RECORDS: Description = topic(
     "rivven_topic_records",
-    "Records of a topic, where brokers tell of them; as old as a resync",
+    "Records in a topic, if the brokers report them; updated at each resync",
 );
 
 const fn topic(name: &'static str, help: &'static str) -> Description {
@@ -140,11 +140,11 @@ const fn topic(name: &'static str, help: &'static str) -> Description {
 
 pub(super) const VOLUME_USED: Description = broker(
     "rivven_broker_volume_used_bytes",
-    "Bytes in use on the volume of a broker, where the operator may ask the kubelets",
+    "Used bytes of a broker's volume; needs volumeFigures in the chart",
 );
 pub(super) const VOLUME_CAPACITY: Description = broker(
     "rivven_broker_volume_capacity_bytes",
-    "Bytes that the file system of a broker's volume can hold, where the operator may ask the kubelets",
+    "Capacity of a broker's volume in bytes; needs volumeFigures in the chart",
 );
 
 const fn broker(name: &'static str, help: &'static str) -> Description {
@@ -153,19 +153,19 @@ const fn broker(name: &'static str, help: &'static str) -> Description {
 
 pub(super) const BROKER_READY: Description = broker(
     "rivven_broker_ready",
-    "1 if a broker is ready and answered that it is well, and 0 if not",
+    "1 if a broker is ready and reports that it is healthy, and 0 if not",
 );
 pub(super) const PARTITIONS: Description = cluster(
     "rivven_cluster_partitions",
-    "Partitions of a cluster, where brokers replicate",
+    "Partitions of a cluster; only for brokers that replicate",
 );
 pub(super) const OFFLINE: Description = cluster(
     "rivven_cluster_partitions_offline",
-    "Partitions without a leader, where brokers replicate: they take and give no records",
+    "Partitions without a leader, which serve no reads or writes; only for brokers that replicate",
 );
 pub(super) const UNDER_REPLICATED: Description = cluster(
     "rivven_cluster_partitions_under_replicated",
-    "Partitions of which a replica is out of sync, where brokers replicate",
+    "Partitions with an out-of-sync replica; only for brokers that replicate",
 );
 
 const fn cluster(name: &'static str, help: &'static str) -> Description {
@@ -180,7 +180,7 @@ pub(super) const BACKUP_BEHIND: Description = cluster(
 pub(super) const BACKUPS: [Description; 4] = [
     cluster(
         "rivven_backup_recoverable_until_seconds",
-        "The time, in seconds since 1970, before which the last backup has all records",
+        "Unix time up to which the last backup has all records",
     ),
     cluster("rivven_backup_records", "Records in the last backup"),
     cluster(
@@ -189,7 +189,7 @@ pub(super) const BACKUPS: [Description; 4] = [
     ),
     cluster(
         "rivven_backup_gaps",
-        "Records that the last backup lacks, as the broker has lost them",
+        "Records that the last backup lacks because the broker lost them",
     ),
 ];
 
@@ -197,7 +197,7 @@ pub(super) const CONSUMER_LAG: Description = describe(
     "rivven_consumer_lag_records",
     "gauge",
     &["namespace", "name", "group"],
-    "Records that a consumer group has yet to read, where a released broker has a RivvenTopic; as old as two resyncs. Of each cluster the 1000 groups that are furthest behind",
+    "Records that a consumer group has yet to read, for topics with a RivvenTopic on a released broker; up to two resyncs old. Limited to the 1000 groups per cluster with the highest lag",
 );
 
 /// Every metric, in the order of the documentation.

@@ -317,7 +317,7 @@ impl<S: LeaseStore> Elector<S> {
                 }
                 Ok(Attempt::Created(began)) => return self.first_term(began).await,
                 Ok(Attempt::NotOurs | Attempt::Failed) => {}
-                Err(_) => tracing::warn!("no answer about the Lease in time"),
+                Err(_) => tracing::warn!("the request for the Lease timed out"),
             }
             sleep(self.jittered_retry()).await;
         }
@@ -337,13 +337,13 @@ impl<S: LeaseStore> Elector<S> {
         if at_once {
             tracing::info!(
                 identity = self.identity,
-                "created the Lease; no operator was here before"
+                "created the Lease on the first start"
             );
         } else {
             tracing::info!(
                 identity = self.identity,
                 ?wait,
-                "created the Lease; waits for a leader that may not know that it was deleted"
+                "recreated the Lease; waiting for the previous leader's term to expire"
             );
         }
         Term {
@@ -377,11 +377,11 @@ impl<S: LeaseStore> Elector<S> {
             match timeout_at(limit, self.renew()).await {
                 Ok(Attempt::Held(began)) => until = began + self.timing.renew_deadline,
                 Ok(Attempt::Created(_) | Attempt::NotOurs) => {
-                    tracing::error!("the Lease belongs to somebody else, or is gone");
+                    tracing::error!("the Lease has another holder, or was deleted");
                     return self.was_leader();
                 }
                 Ok(Attempt::Failed) => {}
-                Err(_) => tracing::warn!("no answer about the Lease in time"),
+                Err(_) => tracing::warn!("the request for the Lease timed out"),
             }
         }
     }

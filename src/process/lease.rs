@@ -11,7 +11,7 @@ use crate::errors::cause;
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     /// Somebody else wrote it, created it or deleted it in between.
-    #[error("the Lease has changed in between")]
+    #[error("the Lease was modified concurrently")]
     Conflict,
     /// There is no such Lease (any more).
     #[error("there is no Lease")]

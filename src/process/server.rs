@@ -82,7 +82,7 @@ fn liveness(health: &Health) -> Reply {
     let lines = stuck
         .into_iter()
         .fold(String::new(), |mut lines, (name, elapsed)| {
-            let _ = writeln!(lines, "{name}: no sign of life for {} s", elapsed.as_secs());
+            let _ = writeln!(lines, "{name}: no heartbeat for {} s", elapsed.as_secs());
             lines
         });
     text(StatusCode::SERVICE_UNAVAILABLE, lines)

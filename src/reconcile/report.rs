@@ -106,7 +106,7 @@ pub(super) fn count_transition<S>(
     decision: &Decision<S>,
 ) -> bool {
     if let Some(refused) = &decision.illegal_transition {
-        error!(%refused, "a change of phase outside the table was refused");
+        error!(%refused, "an illegal phase transition was refused");
         metrics.illegal_transition(refused);
     }
     let changes = from != Some(decision.phase);
@@ -137,7 +137,7 @@ pub(super) async fn step<K: Reconciler>(
             (StepOutcome::Failed, Some(Err(error.to_string())))
         }
         Err(error) => {
-            info!(object = %name, step = %label, outcome = %format_args!("decided anew: {error}"));
+            info!(object = %name, step = %label, outcome = %format_args!("reconciling again: {error}"));
             (StepOutcome::Moved, None)
         }
     };

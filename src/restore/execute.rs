@@ -30,7 +30,7 @@ pub(crate) async fn restore_step(
                 .annotate(restore, names::LAST_RESTORE, &value)
                 .await?;
             Ok(format!(
-                "noted that {} records were written",
+                "recorded that {} records were written",
                 if outcome.dry_run { 0 } else { outcome.written }
             ))
         }

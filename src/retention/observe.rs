@@ -118,7 +118,7 @@ pub(crate) async fn topics_and_time(
         .await?;
     let now = listing.now().ok_or_else(|| {
         broker::Error::Protocol(
-            "the broker does not tell the time: is its dashboard switched off?".to_owned(),
+            "the broker does not report its time: is its dashboard switched off?".to_owned(),
         )
     })?;
     let topic = |name: String| {

@@ -34,7 +34,7 @@ pub(crate) fn archive_unsupported(
     }
     let is_secured = |of: &RivvenCluster| of.spec.users().is_some();
     if caches.is_cluster(namespace, cluster, is_secured) {
-        reasons.push("clusterRef: the brokers ask for a login (auth.mechanism: scram), which backups and restores do not support; refer to a cluster that asks for none".to_owned());
+        reasons.push("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores do not support; refer to a cluster without SCRAM".to_owned());
     }
     reasons
 }

@@ -88,7 +88,7 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
     match (ownership(&secret, cluster.uid), keys(secret)) {
         (Presence::Current, None) => {
             let why = format!(
-                "it has no usable key {}; delete it to have it made anew",
+                "it has no usable key {}; delete it to have it recreated",
                 names::TOKEN_KEY
             );
             AuthSecret::without_keys(Presence::Unknown { why })

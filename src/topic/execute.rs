@@ -37,12 +37,12 @@ pub(crate) async fn topic_step(
         }
         Step::Claim { cluster_uid } => {
             claim_topic(executor, topic, cluster_uid).await?;
-            return Ok(format!("topic {name} marked as this object's"));
+            return Ok(format!("topic {name} marked as owned by this object"));
         }
         Step::HandOver { to } => {
             hand_over(executor, topic, to).await?;
             return Ok(format!(
-                "topic {name} marked as that of RivvenTopic {}",
+                "topic {name} marked as owned by RivvenTopic {}",
                 to.name
             ));
         }
@@ -103,7 +103,7 @@ pub(crate) async fn topic_step(
             brokers
                 .delete_records(address, container, name, offsets)
                 .await?;
-            Ok(format!("records of a deleted topic {name} deleted"))
+            Ok(format!("records left by a previous topic {name} deleted"))
         }
         Step::Grow { partitions } => {
             brokers
@@ -123,7 +123,7 @@ pub(crate) async fn topic_step(
         }
         _ => match brokers.delete_topic(address, container, name).await {
             Ok(()) => Ok(format!("topic {name} deleted")),
-            Err(error) if error.is_not_found() => Ok(format!("topic {name} was gone already")),
+            Err(error) if error.is_not_found() => Ok(format!("topic {name} was already deleted")),
             Err(error) => Err(error.into()),
         },
     }

@@ -3,7 +3,10 @@
 
 mod alerts;
 mod dashboards;
+mod fields;
+mod reasons;
 mod reference;
+mod restarts;
 mod values;
 
 use std::collections::BTreeMap;
@@ -18,9 +21,13 @@ use rivven_operator::process::metrics::METRICS;
 fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
     let mut files = vec![
         ("docs/reference/phases.md".to_owned(), reference::phases()),
-        ("docs/reference/reasons.md".to_owned(), reference::reasons()),
+        ("docs/reference/reasons.md".to_owned(), reasons::page()?),
+        (
+            "docs/reference/conditions.md".to_owned(),
+            reference::conditions(),
+        ),
         ("docs/reference/metrics.md".to_owned(), reference::metrics()),
-        ("docs/reference/fields.md".to_owned(), reference::fields()?),
+        ("docs/reference/fields.md".to_owned(), fields::page()?),
     ];
     for crd in api::crds() {
         let yaml = api::crd_yaml(&crd)?;

@@ -230,7 +230,7 @@ async fn invalid_spec_or_missing_secret_is_reported_and_creates_no_job() {
         status(&world)["message"]
             .as_str()
             .unwrap()
-            .contains("no cron expression")
+            .contains("not a cron expression")
     );
     change(&world, &json!({ "schedule": "0 3 * * *" }));
     world.settle().await.unwrap();
@@ -277,7 +277,7 @@ async fn clusters_that_ask_for_more_than_a_backup_has_are_refused() {
         status(&world)["message"]
             .as_str()
             .unwrap()
-            .contains("ask for a login")
+            .contains("require a login")
     );
 }
 

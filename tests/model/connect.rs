@@ -274,7 +274,7 @@ async fn a_topic_that_the_broker_refuses_holds_up_only_who_needs_it() {
         told["message"]
             .as_str()
             .unwrap()
-            .contains("topic t-b: the broker does not make it"),
+            .contains("topic t-b: the broker did not create it"),
         "{told:#}"
     );
 

@@ -341,7 +341,7 @@ async fn a_size_that_is_lowered_is_told_before_it_counts() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let told = warnings(&world.sim);
-    let size = "orders were kept at any size and are now kept up to 20000 a partition";
+    let size = "orders were kept at any size and are now kept up to 20000 per partition";
     assert!(
         told.iter().any(|warning| warning.contains(size)),
         "{told:?}"

@@ -298,7 +298,7 @@ async fn fewer_brokers_than_replicas_are_refused_with_the_partitions_named() {
         "{refused}"
     );
     let message = refused["message"].as_str().unwrap();
-    for part in ["orders/0", "orders/1", "possible is 3"] {
+    for part in ["orders/0", "orders/1", "minimum is 3"] {
         assert!(message.contains(part), "{message}");
     }
     let requested = world

@@ -112,7 +112,7 @@ async fn a_namespace_that_is_lost_is_said_and_the_others_go_on_until_it_is_back(
         lost.starts_with("namespace team-b cannot be read, and nothing there is reconciled: "),
         "{lost}"
     );
-    assert!(lost.contains("take it out of watchNamespaces"), "{lost}");
+    assert!(lost.contains("remove it from watchNamespaces"), "{lost}");
     assert!(
         world.health.is_ready(),
         "there is a namespace that can be read"

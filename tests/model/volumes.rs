@@ -149,7 +149,7 @@ async fn a_failure_is_told_in_the_same_words_each_time() {
         .sim
         .apply(cluster(&json!({ "replicas": 1, "version": "0.0.22" })));
     world.settle().await.unwrap();
-    let words = "the kubelet of node 192.0.2.1 cannot be asked: its certificate has expired. ";
+    let words = "the kubelet of node 192.0.2.1 cannot be queried: its certificate has expired. ";
     let says = |status: &Value| {
         filling(status)["message"]
             .as_str()
@@ -370,7 +370,7 @@ async fn while_a_broker_is_down_nobody_says_that_no_volume_is_full() {
     })
     .await;
     let now = status(&world);
-    let words = "how full data-rivven-x-1 is, is not known: its broker does not run";
+    let words = "the usage of data-rivven-x-1 is not known: its broker does not run";
     assert!(
         filling(&now)["message"]
             .as_str()

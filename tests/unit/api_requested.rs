@@ -365,7 +365,7 @@ fn variables_by_which_the_operator_configures_a_program_are_refused() {
     let spec = json!({ "replicas": 1, "storage": { "size": "10Gi" }, "env": env });
     let cluster = serde_json::from_value::<RivvenClusterSpec>(spec).unwrap();
     let said = |name: &str, prefix: &str| {
-        format!("env: {name} begins with {prefix}, which is reserved for the operator; take it out")
+        format!("env: {name} begins with {prefix}, which is reserved for the operator; remove it")
     };
     assert_eq!(
         cluster.requested("a").problems,
@@ -417,7 +417,7 @@ fn reserved_labels_and_annotations_are_refused_in_every_field() {
     ] {
         let of = |field: &str, keys: &[&str]| -> Vec<String> {
             keys.iter()
-                .map(|key| format!("{field}: {key} is set by the operator; take it out"))
+                .map(|key| format!("{field}: {key} is set by the operator; remove it"))
                 .collect()
         };
         let labels = &[

@@ -415,7 +415,7 @@ fn unsupported_connector_settings_are_refused_by_name() {
                 Some(&secret(&[("port", "x")])),
             ),
             ConnectorRefused,
-            "port is no number",
+            "port is not a number",
         ),
         (
             of_source(json!({ "topicRouting": "{table}" }), None),
@@ -460,7 +460,7 @@ fn unsupported_connector_settings_are_refused_by_name() {
         of_source(json!({}), Some(&bytes))
             .unwrap_err()
             .message
-            .contains("no text")
+            .contains("not text")
     );
     // Another image may have connectors of its own.
     let own =

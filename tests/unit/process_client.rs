@@ -49,7 +49,7 @@ async fn a_request_without_an_answer_or_with_half_of_one_is_given_up() {
             .unwrap_err();
         assert_eq!(
             cause(&error),
-            "the API server was silent for 0.2 s",
+            "the API server sent nothing for 0.2 s",
             "{beginning:?}"
         );
     }

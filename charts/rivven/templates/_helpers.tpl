@@ -46,7 +46,7 @@ auth.rbac.configMapName: auth.rbac.configMapName
 {{/* The spec: `cluster` as it is, with the values of other names put where they belong. */}}
 {{- define "rivven.spec" -}}
 {{- if ne ((.Values.service).type | default "ClusterIP") "ClusterIP" }}
-{{- fail "service.type: clients from outside are let in by cluster.externalAccess.type" }}
+{{- fail "service.type: for external clients, set cluster.externalAccess.type" }}
 {{- end }}
 {{- if ne (int ((.Values.service).port | default 9292)) 9292 }}
 {{- fail "service.port: clients are served on port 9292" }}

@@ -33,7 +33,7 @@ pub fn decide_with(
     now: DateTime<Utc>,
 ) -> Decision<Step> {
     if observed.deletion {
-        let message = "no more backups are made; the archive stays";
+        let message = "no more backups run; the archive is kept";
         return toward(observed, Phase::Terminating, Reason::Deleting, message);
     }
     let mut decision = match joined(&refusals(guards, observed)) {
@@ -118,7 +118,7 @@ fn by_runs(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let late = |due: &DateTime<Utc>| (now - *due).to_std().unwrap_or_default() > LATEST_START;
     if let Some(due) = due.filter(late) {
         let message = format!(
-            "a backup should have begun at {due}, and none did; the last one has all records until {}",
+            "the backup that was due at {due} did not start; the last one has all records until {}",
             last.until
         );
         return toward(observed, Phase::Degraded, Reason::BackupOverdue, message);
@@ -132,12 +132,12 @@ fn by_last(observed: &Observation, last: &Success) -> Decision<Step> {
     } = last;
     if *new_gaps > 0 {
         let message = format!(
-            "the broker has lost {new_gaps} records since the backup before; all others until {until} are saved"
+            "the broker has lost {new_gaps} records since the previous backup; all others until {until} are saved"
         );
         return toward(observed, Phase::Degraded, Reason::RecordsMissing, message);
     }
     let more = if observed.requested.suspended {
-        "; no more backups are made, as spec.suspend is set"
+        "; no more backups run, because spec.suspend is set"
     } else {
         ""
     };
@@ -149,7 +149,7 @@ fn by_last(observed: &Observation, last: &Success) -> Decision<Step> {
 fn first(observed: &Observation) -> Decision<Step> {
     let served = observed.recorded.is_some_and(Phase::has_served);
     if observed.requested.suspended && observed.running.is_none() {
-        let message = "no backup was made yet, and spec.suspend is set";
+        let message = "spec.suspend was set before the first backup";
         return waiting(observed, Cause::new(Reason::BackupSuspended, message));
     }
     // The status was written by somebody else, or its object was replaced by another one.
@@ -159,7 +159,7 @@ fn first(observed: &Observation) -> Decision<Step> {
         Phase::Provisioning
     };
     let message =
-        "the first backup is being made; if it does not begin, `kubectl describe job` says why";
+        "the first backup is running; if it does not start, `kubectl describe job` says why";
     toward(observed, phase, Reason::BackupRunning, message)
 }
 

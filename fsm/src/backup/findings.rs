@@ -85,7 +85,7 @@ impl Follower {
         if let Some(what) = &self.diverged {
             return Some(Cause::new(
                 Reason::RecordsGone,
-                format!("the broker no longer has saved records, which are kept: {what}"),
+                format!("the broker has lost records that the archive still keeps: {what}"),
             ));
         }
         if self.behind <= BEHIND_AFTER {

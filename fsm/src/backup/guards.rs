@@ -30,6 +30,6 @@ fn taken((object, presence): &(Object, Presence)) -> Option<String> {
     };
     let kind = object.kind();
     Some(format!(
-        "the {kind} that has the name of this backup's belongs to {owner}"
+        "a {kind} with the name that this backup needs belongs to {owner}"
     ))
 }

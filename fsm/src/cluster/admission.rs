@@ -146,7 +146,7 @@ pub const GUARDS: &[Guard<Candidate>] = &[
 fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
     (c.requested.replicas > 1 && !c.capabilities.clustering).then(|| {
         format!(
-            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1; versions from 0.1.0 on are to form clusters",
+            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1; clustering needs 0.1.0 or later",
             c.requested.version, c.requested.replicas, c.requested.replicas
         )
     })
@@ -154,17 +154,17 @@ fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
 
 fn broker_cannot_serve_tls(c: &Candidate) -> Option<String> {
     (c.requested.tls && !c.capabilities.tls && !c.capabilities.uses_tls_proxy()).then(|| {
-        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, or name a version from 0.1.0 on", c.requested.version)
+        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, or use version 0.1.0 or later", c.requested.version)
     })
 }
 
 fn broker_cannot_authenticate(c: &Candidate) -> Option<String> {
     if c.requested.auth && c.requested.token {
-        return Some("auth.mechanism: the protocol of Rivven has no request that carries a token, so nobody could log in: set it to scram or mtls".to_owned());
+        return Some("auth.mechanism: the Rivven protocol cannot carry a token, so no client could log in: set it to scram or mtls".to_owned());
     }
     (c.requested.auth && !c.capabilities.auth).then(|| {
         format!(
-            "Rivven {} has no way to create a user: set auth.enabled to false; versions from 0.1.0 on are to have users",
+            "Rivven {} has no way to create a user: set auth.enabled to false; SCRAM needs 0.1.0 or later",
             c.requested.version
         )
     })
@@ -197,7 +197,7 @@ fn tls_switched(c: &Candidate) -> Option<String> {
             ("off", "on")
         };
         (now.tls != requested.tls).then(|| {
-            format!("tls.enabled was switched {to} where brokers run with it {from}, and the two cannot reach each other: set it back, or make a new cluster")
+            format!("tls.enabled was switched {to} while brokers run with it {from}, and brokers with different settings cannot reach each other: set it back, or create a new cluster")
         })
     })
 }
@@ -208,7 +208,7 @@ fn storage_shrinks(c: &Candidate) -> Option<String> {
     let now = c.accepted.as_ref()?.storage_bytes.min(provisioned);
     (c.requested.storage_bytes < now).then(|| {
         format!(
-            "storage.size was reduced to {} where volumes have {}, and no file system can shrink: set it back",
+            "storage.size was reduced to {}, but the volumes have {} and cannot shrink: set it back",
             quantity(c.requested.storage_bytes),
             quantity(now)
         )
@@ -238,10 +238,10 @@ fn scale_not_possible(c: &Candidate) -> Option<String> {
     match &c.partitions {
         Partitions::Known(all) => too_few_brokers(c, all),
         Partitions::Unknown { why } | Partitions::AccessDenied { why } => Some(format!(
-            "which brokers hold replicas is not known: {why}; it is asked again, or {way_back}"
+            "the placement of replicas is not known: {why}; wait for the retry, or {way_back}"
         )),
         Partitions::Unreplicated => Some(format!(
-            "the brokers do not tell which of them hold what, so none can be taken away: {way_back}"
+            "the brokers do not report their replicas, so no broker can be removed: {way_back}"
         )),
     }
 }
@@ -258,7 +258,7 @@ fn clustering_switched(c: &Candidate, running: u32, way_back: &str) -> String {
         way_back
     };
     format!(
-        "the brokers run as {now}; with version {} and replicas: {} they would run as {then}, and records do not move between the two: {way_back}, or make a new cluster",
+        "the brokers run as {now}; with version {} and replicas: {} they would run as {then}, and records do not move between the two: {way_back}, or create a new cluster",
         c.requested.version, c.requested.replicas
     )
 }
@@ -274,7 +274,7 @@ fn too_few_brokers(c: &Candidate, partitions: &[Partition]) -> Option<String> {
     let too_large = |partition: &&Partition| replicas_at_rest(c, partition) > desired;
     let too_large: Vec<&Partition> = partitions.iter().filter(too_large).collect();
     Some(format!(
-        "replicas: {desired} is fewer than the replicas of {}; the smallest number that is possible is {smallest}",
+        "replicas: {desired} is fewer than the replicas of {}; the minimum is {smallest}",
         named(&too_large)?
     ))
 }
@@ -306,7 +306,7 @@ fn version_skip(c: &Candidate) -> Option<String> {
         };
         skips.then(|| {
             format!(
-                "version goes from {} to {}, past releases in between whose changes of format and protocol build on each other: go to each minor release in turn",
+                "version goes from {} to {}, which skips releases that may change the format or protocol: upgrade one minor release at a time",
                 now.version, requested.version
             )
         })

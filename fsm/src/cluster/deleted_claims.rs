@@ -47,7 +47,7 @@ pub fn records_at_risk(observed: &Observation) -> Option<Cause> {
         return None;
     }
     let message = format!(
-        "deleted while its broker runs, and lost with all records when that stops: {}; set the reclaim policy of the PersistentVolume to Retain first",
+        "volume claim deleted while its broker runs; all its records are lost when the broker stops: {}; set the reclaim policy of the PersistentVolume to Retain first",
         claims.join(", ")
     );
     Some(Cause::new(Reason::VolumeClaimDeleted, message))

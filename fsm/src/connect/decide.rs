@@ -176,10 +176,10 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let missing = match &observed.topics {
         Topics::Known { missing, .. } => missing,
         Topics::NotAsked => {
-            return unreachable_broker(observed, "the broker has not been asked yet");
+            return unreachable_broker(observed, "the broker has not been checked yet");
         }
         Topics::Unknown { why } => {
-            return unreachable_broker(observed, &format!("the broker gave no answer: {why}"));
+            return unreachable_broker(observed, &format!("the broker did not answer: {why}"));
         }
     };
     if let Some(cause) = nothing_can_run(observed) {
@@ -263,15 +263,10 @@ fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Decision<Step
     let writes_secret = steps
         .iter()
         .any(|step| matches!(step, Step::Apply(Object::Secret(_))));
-    toward(
-        observed,
-        phase,
-        reason,
-        format!("{names} being brought to what is wanted"),
-    )
-    .with_condition(ConditionType::Progressing, true, reason, names)
-    .with_steps(steps)
-    .look_again_in(if writes_secret { Duration::ZERO } else { SOON })
+    toward(observed, phase, reason, format!("{names} being applied"))
+        .with_condition(ConditionType::Progressing, true, reason, names)
+        .with_steps(steps)
+        .look_again_in(if writes_secret { Duration::ZERO } else { SOON })
 }
 
 fn wait_for_workers(
@@ -433,7 +428,7 @@ fn connectors_accepted(decision: Decision<Step>, observed: &Observation) -> Deci
         (
             ConditionStatus::Unknown,
             decision.reason,
-            format!("not looked at: {}", decision.message),
+            format!("not checked: {}", decision.message),
         )
     } else if refused.is_empty() {
         (
@@ -455,7 +450,7 @@ fn monitored(decision: Decision<Step>, observed: &Observation) -> Decision<Step>
     if !observed.unmonitored {
         return decision;
     }
-    let message = "settings.metrics.serviceMonitor is set, and this Kubernetes has no ServiceMonitor: install the Prometheus operator";
+    let message = "settings.metrics.serviceMonitor is set, and this Kubernetes cluster has no ServiceMonitor: install the Prometheus operator";
     decision.with_condition(
         ConditionType::Monitored,
         false,

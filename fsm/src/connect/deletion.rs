@@ -47,8 +47,11 @@ pub fn decide(
         .unwrap_or_default()
         >= RELEASE_AFTER
     {
-        return record(observed, "workers did not stop in time; let go")
-            .with_steps([Step::RemoveFinalizer]);
+        return record(
+            observed,
+            "workers did not stop in time; removing the finalizer anyway",
+        )
+        .with_steps([Step::RemoveFinalizer]);
     }
     let mut decision = record(observed, "workers are still stopping").look_again_in(STOPPING_RETRY);
     decision
@@ -61,7 +64,7 @@ fn blocked_by(worker: &Worker) -> Blocked {
     Blocked {
         reason: Reason::WaitingForDeletion,
         on: Some(worker.index.to_string()),
-        message: format!("worker {} is not gone yet", worker.index),
+        message: format!("worker {} is still stopping", worker.index),
     }
 }
 

@@ -35,15 +35,12 @@ fn prerequisite_missing(observed: &Observation) -> Option<String> {
 
 fn name_is_taken(observed: &Observation) -> Option<String> {
     let taken: Vec<String> = observed.objects.iter().filter_map(taken).collect();
-    list(&taken).map(|taken| format!("a name that is needed is taken: {taken}"))
+    list(&taken).map(|taken| format!("a required name is taken: {taken}"))
 }
 
 fn taken((object, presence): &(Object, Presence)) -> Option<String> {
     match presence {
-        Presence::Foreign { owner } => Some(format!(
-            "{} of worker or connect belongs to {owner}",
-            object.kind()
-        )),
+        Presence::Foreign { owner } => Some(format!("a {} belongs to {owner}", object.kind())),
         _ => None,
     }
 }

@@ -89,7 +89,7 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
         (Some(refusal), _) => State::Refused(refusal.clone()),
         (None, Some(worker)) => state_on_worker(observed, &wanted.id, worker),
         (None, None) if !matches!(observed.topics, Topics::Known { .. }) => {
-            State::Unknown("not looked at; the connect's message says why".to_owned())
+            State::Unknown("not checked; see the message of the RivvenConnect".to_owned())
         }
         (None, None) => State::Waiting(what_it_waits_for(observed, &wanted.id)),
     }
@@ -102,12 +102,14 @@ fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {
         .iter()
         .find(|waiting| waiting.connector == *id)
     else {
-        return "no worker is wanted".to_owned();
+        return "replicas is 0".to_owned();
     };
     let to = waiting.to;
     match waiting.on {
         Some(on) => format!("stops on worker {on} before it starts on worker {to}"),
-        None => format!("starts on worker {to} when the last change of the workers was acted on"),
+        None => {
+            format!("starts on worker {to} once the last change of the workers has taken effect")
+        }
     }
 }
 
@@ -118,10 +120,10 @@ fn state_on_worker(observed: &Observation, id: &Connector, index: u32) -> State 
     match &worker.answer {
         // Of a worker that serves no health, nothing more than its pod is known.
         Answer::NotAsked if !observed.health => State::Running,
-        Answer::NotAsked => State::Unknown(format!("worker {index} has not been asked yet")),
+        Answer::NotAsked => State::Unknown(format!("worker {index} has not been checked yet")),
         Answer::Missing { why } => State::Unknown(format!("worker {index} does not answer: {why}")),
         Answer::Reported(reports) => match reports.get(id) {
-            None => State::Unknown(format!("worker {index} does not tell of it")),
+            None => State::Unknown(format!("worker {index} does not report it")),
             Some(Report {
                 failing: true,
                 last_error,

@@ -86,20 +86,20 @@ impl TopicRules<'_> {
         }
         if copies > 1 && !self.replicates {
             let message = format!(
-                "topic {topic}: {copies} copies are asked for, and the brokers do not replicate: set 1"
+                "topic {topic}: {copies} replicas are requested, but the brokers do not replicate: set 1"
             );
             return refused(Reason::BrokerCannotReplicate, message);
         }
         if copies > self.brokers {
             let message = format!(
-                "topic {topic}: {copies} copies are asked for of {} brokers: set fewer",
+                "topic {topic}: {copies} replicas are requested, but there are {} brokers: set fewer",
                 self.brokers
             );
             return refused(Reason::NotEnoughBrokers, message);
         }
         if let Some(said) = self.refused.get(&new) {
             let message = format!(
-                "topic {topic}: the broker does not make it, and is asked again: {}",
+                "topic {topic}: the broker did not create it, and the operator retries: {}",
                 said.message
             );
             return refused(Reason::BrokerRefused, message);

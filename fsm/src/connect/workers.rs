@@ -19,7 +19,7 @@ pub fn fault(worker: &Worker, now: DateTime<Utc>) -> Option<Cause> {
     if let Some(why) = refused.filter(|_| worker.pods.is_empty()) {
         return Some(Cause::new(
             Reason::PodRefused,
-            format!("worker {index}: no pod of it can be made: {why}"),
+            format!("worker {index}: its pod cannot be created: {why}"),
         ));
     }
     let pod = &worker.current()?.pod;
@@ -32,7 +32,7 @@ pub fn fault(worker: &Worker, now: DateTime<Utc>) -> Option<Cause> {
     // The released worker exits with code 0 when one of its sources does (observed on 0.0.22).
     let by_source = pod.last_exit.as_ref().is_some_and(|exit| exit.code == 0);
     let why = if by_source {
-        "; one of its sources ended, and took it down: its log names it"
+        "; one of its sources ended and stopped the worker: its log names the source"
     } else {
         ""
     };
@@ -60,7 +60,7 @@ fn blocked_by_object((object, presence): &(Object, Presence)) -> Option<Blocked>
 fn blocked_by_move(Waiting { connector, to, on }: &Waiting) -> Blocked {
     let message = match on {
         Some(on) => format!("{connector} stops on worker {on} before it starts on worker {to}"),
-        None => format!("{connector} starts on worker {to} when the last change was acted on"),
+        None => format!("{connector} starts on worker {to} once the last change has taken effect"),
     };
     Blocked {
         reason: Reason::ConnectorMoving,
@@ -79,9 +79,9 @@ fn blocked_by_worker(observed: &Observation, worker: &Worker) -> Option<Blocked>
     let message = if !is_desired {
         format!("worker {index} is stopping")
     } else if worker.deployment.is_none() && !worker.pods.is_empty() {
-        format!("worker {index} starts anew when the pod that it had is gone")
+        format!("worker {index} restarts when its old pod is gone")
     } else if worker.pods.is_empty() && is_job(index) {
-        format!("worker {index} is starting; if it lasts, `kubectl describe job` says why")
+        format!("worker {index} is starting; if it persists, `kubectl describe job` says why")
     } else if !is_settled || !worker.is_up() {
         format!("worker {index} is starting")
     } else {

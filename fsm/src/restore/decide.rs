@@ -29,7 +29,7 @@ pub fn decide_with(
     now: DateTime<Utc>,
 ) -> Decision<Step> {
     if observed.deletion {
-        let message = "what was restored stays";
+        let message = "the restored records are kept";
         return toward(observed, Phase::Terminating, Reason::Deleting, message);
     }
     let accepted = |decision: Decision<Step>| {
@@ -62,14 +62,14 @@ fn finished(observed: &Observation, done: &Outcome) -> Decision<Step> {
     } = done;
     let message = if (*written, *there) == (0, 0) {
         // Its pod is the only one that knows the numbers.
-        "the restore has ended well and told of no records: the backup holds none, or its pod was deleted before it was read".to_owned()
+        "the restore succeeded but reported no records: the backup holds none, or its pod was deleted before the result was read".to_owned()
     } else if done.dry_run {
         format!(
-            "{written} records would be written, {there} are there; set spec.dryRun to false to write them"
+            "{written} records would be written, {there} already exist; set spec.dryRun to false to write them"
         )
     } else {
         format!(
-            "{written} records were written, {there} were there; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
+            "{written} records were written, {there} already existed; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
         )
     };
     let note = observed.unnoted.clone().map(Step::Note);

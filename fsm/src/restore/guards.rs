@@ -22,7 +22,7 @@ pub const GUARDS: &[Guard<Observation>] = &[
         reason: Reason::NameCollision,
         refuses: |observed| match &observed.job {
             Some(Presence::Foreign { owner }) => Some(format!(
-                "the Job that has the name of this restore's belongs to {owner}"
+                "a Job with the name that this restore needs belongs to {owner}"
             )),
             _ => None,
         },

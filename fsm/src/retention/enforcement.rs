@@ -50,8 +50,8 @@ impl Enforcement {
     /// Says in the decision how it stands.
     pub fn tell<S>(&self, decision: Decision<S>) -> Decision<S> {
         let (holds, reason, message) = if self.scope.is_none() {
-            let message = "no record is deleted, whatever its retention, and the volumes fill: set storage.deleteExpired to \
-                           ManagedTopics or AllTopics";
+            let message = "no record is deleted, regardless of its retention, and the volumes \
+                           fill: set storage.deleteExpired to ManagedTopics or AllTopics";
             (false, Reason::NothingExpires, message.to_owned())
         } else if let Some(why) = &self.failure {
             (
@@ -61,8 +61,9 @@ impl Enforcement {
             )
         } else if let Some((fitting, what)) = self.fitting_segment() {
             let message = format!(
-                "expired records are deleted, and free space only by whole segments of {}, which are large for {what}: \
-                 set config.logSegmentBytes to {fitting}; that restarts the brokers",
+                "expired records are deleted, but space is freed only in whole segments of {}, \
+                 which are large for {what}: set config.logSegmentBytes to {fitting}; that \
+                 restarts the brokers",
                 quantity(self.segment_bytes),
             );
             (false, Reason::SegmentsTooLarge, message)

@@ -47,7 +47,7 @@ fn span(time: Millis) -> String {
         (1000, "seconds"),
     ];
     if time == NO_LIMIT {
-        return "for ever".to_owned();
+        return "forever".to_owned();
     }
     let unit = UNITS
         .iter()
@@ -62,7 +62,7 @@ fn span(time: Millis) -> String {
 fn size(bytes: i64) -> String {
     match u64::try_from(bytes) {
         Ok(bytes) if bytes < NO_LIMIT.unsigned_abs() => {
-            format!("up to {} a partition", quantity(bytes))
+            format!("up to {} per partition", quantity(bytes))
         }
         _ => "at any size".to_owned(),
     }
@@ -89,13 +89,13 @@ mod tests {
             ..Kept::ALL
         };
         let end = "older ones are deleted in 10 minutes; set the retention back to keep them";
-        let time = "records of topic orders were kept for ever and are now kept for 24 hours";
+        let time = "records of topic orders were kept forever and are now kept for 24 hours";
         assert_eq!(told(Kept::ALL, day), format!("{time}: {end}"));
         let small = Kept {
             bytes: 1 << 20,
             ..day
         };
-        let bytes = "were kept at any size and are now kept up to 1Mi a partition";
+        let bytes = "were kept at any size and are now kept up to 1Mi per partition";
         assert_eq!(
             told(day, small),
             format!("records of topic orders {bytes}: {end}")

@@ -105,9 +105,9 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
     };
     let is_claimed = observed.is_marked() && observed.finalizer;
     match &observed.reported {
-        Reported::NotAsked => unreachable_broker(observed, "the broker has not been asked yet"),
+        Reported::NotAsked => unreachable_broker(observed, "the broker has not been checked yet"),
         Reported::Unknown { why } => {
-            unreachable_broker(observed, &format!("the broker gave no answer: {why}"))
+            unreachable_broker(observed, &format!("the broker did not answer: {why}"))
         }
         Reported::Absent => {
             let steps = (!is_claimed)
@@ -131,7 +131,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
             } else {
                 Phase::Provisioning
             };
-            let message = format!("topic {topic} is being marked as this object's");
+            let message = format!("topic {topic} is being marked as owned by this object");
             act(observed, phase, Reason::TopicCreating, message, [claim()])
         }
         Reported::Present {
@@ -139,7 +139,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
         } => on_topic(observed, *partitions, config),
         Reported::LeftOver { offsets } => {
             let message = format!(
-                "topic {topic} has records of a deleted topic of its name, which are deleted"
+                "deleting the records that a deleted topic with the same name left in topic {topic}"
             );
             let steps = [Step::Empty {
                 offsets: offsets.clone(),
@@ -233,7 +233,7 @@ fn on_topic(
     }
     let topic = &observed.requested.topic;
     let message = format!(
-        "topic {topic} was read back: {}, configuration as wanted",
+        "topic {topic} has {}, and its configuration matches the spec",
         count(partitions, "partition")
     );
     toward(observed, Phase::Ready, Reason::AsWanted, message)
@@ -298,12 +298,12 @@ fn acls_applied(decision: Decision<Step>, observed: &Observation) -> Decision<St
         Acls::NotSupported => (
             ConditionStatus::False,
             Reason::NotSupportedByBroker,
-            "the brokers of this cluster are of a version that knows no access rules",
+            "this broker version does not support access rules",
         ),
         Acls::Anybody => (
             ConditionStatus::False,
             Reason::AuthenticationOff,
-            "the cluster lets in whoever comes, so nobody is known whom rules could be about: set auth.enabled of the RivvenCluster",
+            "the cluster does not authenticate clients, so access rules have no effect: set auth.enabled of the RivvenCluster",
         ),
         Acls::Missing => (
             ConditionStatus::False,
@@ -313,12 +313,12 @@ fn acls_applied(decision: Decision<Step>, observed: &Observation) -> Decision<St
         Acls::TooMany => (
             ConditionStatus::False,
             Reason::TooManyAcls,
-            "the rules are not in the ConfigMap of the brokers: those of all topics of the cluster need more than the 1 MiB that it holds, and this topic's were left out",
+            "the rules are not in the ConfigMap of the brokers: the rules of all topics exceed its limit of 1 MiB, and this topic's were left out",
         ),
         Acls::Written => (
             ConditionStatus::Unknown,
             Reason::EnforcementUnknown,
-            "the rules are written in the ConfigMap of the brokers, as acls.yaml, and nothing tells whether the brokers enforce them",
+            "the rules are written in the ConfigMap of the brokers, as acls.yaml, but the brokers do not report whether they enforce them",
         ),
     };
     decision.with_condition(ConditionType::AclsApplied, status, reason, message)

@@ -57,7 +57,7 @@ fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String>
         return Some("the topic stays on the broker".to_owned());
     }
     if observed.mark.is_none() {
-        return Some("this object never made a topic".to_owned());
+        return Some("this object never created a topic".to_owned());
     }
     if let Some(older) = &observed.older {
         return Some(format!(
@@ -66,13 +66,13 @@ fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String>
     }
     let why = match observed.cluster {
         Cluster::Missing | Cluster::Terminating => {
-            "the cluster is gone or going, and its topics with it"
+            "the cluster is deleted or being deleted, and its topics with it"
         }
-        Cluster::NotAllowed => "the cluster no longer allows topics of this namespace",
+        Cluster::NotAllowed => "the cluster no longer allows topics from this namespace",
         Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
             if !observed.is_marked() =>
         {
-            "the cluster was replaced since the topic was made"
+            "the cluster was replaced since the topic was created"
         }
         // The topic may still exist on a cluster that cannot be read.
         Cluster::Ready { .. }
@@ -99,11 +99,12 @@ fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Decis
         .checked_sub(waited)
         .filter(|remaining| !remaining.is_zero())
     else {
-        let message = format!("{why}, for too long to wait: the topic stays");
+        let message = format!("{why}, and the deletion timed out: the topic stays");
         return release(observed, Reason::TopicKept, &message);
     };
-    let message =
-        format!("{why}: the topic is deleted when it can be; deleteOnRemove: false leaves it");
+    let message = format!(
+        "{why}: the topic is deleted as soon as possible; to keep it, set deleteOnRemove: false"
+    );
     let mut decision = record(observed, &message).look_again_in(retry.unwrap_or(remaining));
     decision.blocked_by.push(Blocked {
         reason,

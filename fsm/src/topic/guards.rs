@@ -68,7 +68,7 @@ fn cannot_replicate(observed: &Observation) -> Option<String> {
     );
     (is_standalone && replication > 1).then(|| {
         format!(
-            "replicationFactor {replication} is asked for, and the brokers of this cluster do not replicate: set it to 1"
+            "replicationFactor {replication} is requested, but the brokers of this cluster do not replicate: set it to 1"
         )
     })
 }
@@ -85,7 +85,7 @@ fn more_replicas_than_brokers(observed: &Observation) -> Option<String> {
     let replication = observed.requested.replication;
     (replication > brokers).then(|| {
         format!(
-            "replicationFactor {replication} is asked for, and the cluster has {brokers} brokers: set it to at most {brokers}"
+            "replicationFactor {replication} is requested, but the cluster has {brokers} brokers: set it to at most {brokers}"
         )
     })
 }
@@ -102,7 +102,7 @@ fn exists_and_is_not_ours(observed: &Observation) -> Option<String> {
     let topic = &observed.requested.topic;
     (observed.exists() && !observed.is_marked() && !observed.adopt).then(|| {
         format!(
-            "topic {topic} exists and was not made by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName"
+            "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName"
         )
     })
 }
@@ -114,7 +114,7 @@ fn takes_what_is_not_given(observed: &Observation) -> Option<String> {
     let topic = &observed.requested.topic;
     (adopts && !observed.adoptable).then(|| {
         format!(
-            "topic {topic} was not made by this object, and the cluster is in another namespace: its owner has to name the topic in the annotation rivven.io/adoptable-topics of the RivvenCluster"
+            "topic {topic} was not created by this object, and the cluster is in another namespace: its owner has to name the topic in the annotation rivven.io/adoptable-topics of the RivvenCluster"
         )
     })
 }
@@ -126,7 +126,7 @@ fn may_be_managed(observed: &Observation) -> Option<String> {
     let place = observed.unread.as_ref().filter(|_| adopts)?;
     let topic = &observed.requested.topic;
     Some(format!(
-        "topic {topic} is not adopted before the operator can read {place}, where another RivvenTopic may manage it"
+        "topic {topic} is not adopted until the operator can read {place}, where another RivvenTopic may manage it"
     ))
 }
 
@@ -137,7 +137,7 @@ fn fewer_partitions(observed: &Observation) -> Option<String> {
     let topic = &observed.requested.topic;
     (partitions > observed.requested.partitions).then(|| {
         format!(
-            "topic {topic} has {partitions} partitions, and partitions cannot be taken away: set partitions to at least {partitions}"
+            "topic {topic} has {partitions} partitions, and partitions cannot be removed: set partitions to at least {partitions}"
         )
     })
 }
@@ -153,7 +153,7 @@ fn other_replication(observed: &Observation) -> Option<String> {
     let (topic, desired) = (&observed.requested.topic, observed.requested.replication);
     (replicas != desired).then(|| {
         format!(
-            "topic {topic} has {replicas} replicas and replicationFactor asks for {desired}, which this release does not change: set it to {replicas}"
+            "topic {topic} has {replicas} replicas but replicationFactor is {desired}, and this release cannot change it: set it to {replicas}"
         )
     })
 }

@@ -74,7 +74,7 @@ impl Cluster {
             Self::NotAllowed => (
                 Reason::NamespaceNotAllowed,
                 format!(
-                    "the cluster does not allow {referring} of this namespace (spec.allowedNamespaces)"
+                    "the cluster does not allow {referring} from this namespace (spec.allowedNamespaces)"
                 ),
             ),
             Self::Terminating => (

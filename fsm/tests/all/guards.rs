@@ -372,7 +372,7 @@ fn a_refused_number_names_the_partitions_and_the_smallest_that_is_possible() {
     });
     let refusals = admission::admit(&refused);
     let message = &refusals.refusals()[0].message;
-    for part in ["orders/1", "orders/2", "possible is 4"] {
+    for part in ["orders/1", "orders/2", "minimum is 4"] {
         assert!(message.contains(part), "{message}");
     }
     assert!(!message.contains("orders/0"), "{message}");

@@ -97,7 +97,10 @@ async fn respond(
             "Paste the URL that kubectl rivven printed into the address bar.",
         )
     } else if request.method() != Method::GET {
-        failure(StatusCode::METHOD_NOT_ALLOWED, "The dashboard only reads.")
+        failure(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "The dashboard is read-only.",
+        )
     } else if !PATHS.contains(&path) {
         failure(StatusCode::NOT_FOUND, "This is not part of the dashboard.")
     } else {

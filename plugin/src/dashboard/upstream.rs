@@ -70,7 +70,7 @@ impl Upstream {
         let response = timeout(TIMEOUT, self.forward(path)).await;
         response
             .unwrap_or_else(|_| Err("it does not answer".into()))
-            .map_err(|error| format!("pod {} cannot be asked: {error}", self.pod))
+            .map_err(|error| format!("pod {} cannot be reached: {error}", self.pod))
     }
 
     async fn forward(&self, path: &str) -> Result<Response<Bytes>, Failure> {

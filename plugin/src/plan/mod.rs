@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use crate::server::{Error, Server, Target, typed};
 use crate::status::severity::STOPPED;
-use crate::text::{plain, print, width, without_links, wrapped};
+use crate::text::{plain, print, width, wrapped};
 
 use told::{Place, Told};
 
@@ -71,7 +71,7 @@ pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
     if !others.is_empty() {
         text.push_str(&wrapped(
             "",
-            "Only RivvenClusters are planned; the other objects of the file were not looked at.",
+            "Only RivvenClusters are planned; the other objects in the file were ignored.",
             width(),
         ));
         text.push('\n');
@@ -101,7 +101,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     let now = Utc::now();
     if after.metadata.deletion_timestamp.is_some() {
         return Err(Error::Usage(format!(
-            "{name} is being deleted: no change of its spec matters any more"
+            "{name} is being deleted: changes to its spec have no effect"
         )));
     }
     let told = Told::of(server, &place, before.as_ref()).await?;
@@ -131,7 +131,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     let mut text = match &before {
         None => format!("{title}: a new cluster\n"),
         Some(before) => match changes(before, &after).as_slice() {
-            [] => format!("{title}: nothing of the spec is changed\n"),
+            [] => format!("{title}: the spec is unchanged\n"),
             paths => format!(
                 "{title}\n{}",
                 wrapped("  Changes   ", &paths.join(", "), width())
@@ -160,7 +160,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         return Ok(Plan { text, good: true });
     }
     if let Some(held) = before.as_ref().and_then(held_by_secret) {
-        text.push_str(&wrapped("  Held up   ", &plain(&held.message), width()));
+        text.push_str(&wrapped("  Blocked   ", &plain(&held.message), width()));
         return Ok(Plan { text, good: false });
     }
     let (clustering, replicas) = (
@@ -262,7 +262,7 @@ fn is_carried_out(outcome: &Outcome) -> bool {
 }
 
 fn remedy(reason: Reason) -> String {
-    wrapped("            → ", &without_links(reason.remedy()), width())
+    wrapped("            → ", reason.remedy(), width())
 }
 
 /// What happens, each thing once and in order.
@@ -303,7 +303,7 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
     if lines.is_empty() {
         text.push_str(&wrapped(
             "  Steps     ",
-            "none: everything is as this spec wants it.",
+            "none: the cluster already matches this spec.",
             width(),
         ));
     }
@@ -340,7 +340,7 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
             .map_or((outcome.end.reason, &outcome.end.message), |blocked| {
                 (blocked.reason, &blocked.message)
             });
-        text.push_str(&wrapped("  Held up   ", &plain(message), width()));
+        text.push_str(&wrapped("  Blocked   ", &plain(message), width()));
         text.push_str(&remedy(reason));
     }
     text
@@ -352,13 +352,13 @@ fn in_words(step: &Step) -> Option<String> {
         Step::Apply(object) => format!("update {}", named(*object)),
         Step::DeleteObject { object, .. } => format!("remove {}", named(*object)),
         Step::CreateVolume => "write the backup to the volume of broker 0".to_owned(),
-        Step::AdoptVolume { claim, .. } => format!("take over volume claim {}", plain(claim)),
-        Step::Bootstrap { .. } => "make the brokers one cluster".to_owned(),
-        Step::ElectLeaders { .. } => "give partitions other leaders".to_owned(),
+        Step::AdoptVolume { claim, .. } => format!("adopt volume claim {}", plain(claim)),
+        Step::Bootstrap { .. } => "form the cluster".to_owned(),
+        Step::ElectLeaders { .. } => "move partition leadership".to_owned(),
         Step::HaltRollout { message, .. } => format!("halt the rollout: {}", plain(message)),
         Step::ExpandVolume { claim, .. } => format!("enlarge {}", plain(claim)),
         Step::OrphanStatefulSet { .. } => {
-            "delete the StatefulSet, but none of its brokers".to_owned()
+            "delete the StatefulSet, but keep its brokers running".to_owned()
         }
         Step::Scale { replicas: 0, .. } => "stop every broker".to_owned(),
         Step::Scale { replicas: 1, .. } => "run 1 broker".to_owned(),
@@ -366,7 +366,7 @@ fn in_words(step: &Step) -> Option<String> {
         Step::AddLearner { ordinal } => format!("let broker {ordinal} join"),
         Step::ChangeVoters { voters } => {
             let voters: Vec<String> = voters.iter().map(u32::to_string).collect();
-            format!("make brokers {} the members that vote", voters.join(", "))
+            format!("make brokers {} the voters", voters.join(", "))
         }
         Step::TransferController { to } => format!("hand the controller over to broker {to}"),
         Step::Reassign { .. } => "move replicas between brokers".to_owned(),
@@ -417,21 +417,21 @@ fn unknown_here(after: &RivvenCluster, told: &Told, is_new: bool, replicates: bo
         .chain(after.spec.users().map(str::to_owned));
     for secret in secrets {
         unknown.push(format!(
-            "whether what is in Secret {} can be used",
+            "whether the content of Secret {} is valid",
             plain(&secret)
         ));
     }
     if is_new {
         unknown.push(format!(
-            "whether somebody else has a Secret {}",
+            "whether a Secret {} with another owner exists",
             names::auth_secret(&plain(name))
         ));
     }
     if replicates {
-        unknown.push("on which brokers replicas are, and whether all are in sync".to_owned());
+        unknown.push("where the replicas are, and whether all are in sync".to_owned());
         if !told.single.is_empty() {
             unknown.push(format!(
-                "when {} are out of service, as their records are on one broker each",
+                "when {} are unavailable, because their records are on one broker each",
                 told.single.join(", ")
             ));
         }

@@ -119,7 +119,7 @@ impl Temporary<'_> {
                 message(end)
             ))),
             (None, None) if pod.is_null() => Continue(format!(
-                "no pod yet; if that lasts, see: kubectl describe job {name}"
+                "no pod yet; if that persists, see: kubectl describe job {name}"
             )),
             (None, None) => Continue(message(
                 condition(&pod, "PodScheduled", "False").unwrap_or(&state["waiting"]),

@@ -24,18 +24,18 @@ use fields::Taken;
 /// How wide the status is in its file.
 const WIDTH: usize = 120;
 /// What only a person can do.
-const LOOK: &str = "Look through it before you share it: what looks like a secret was taken out, and not every secret does. README.txt lists the places.";
+const LOOK: &str = "Review it before you share it: values that look like secrets were redacted, but some may remain. README.txt lists the redactions.";
 
 /// What to write.
 #[derive(Clone, Debug, Args)]
 pub struct ReportArgs {
-    /// A cluster. Default: all of the namespace.
+    /// A cluster. Default: all in the namespace.
     #[arg(value_parser = crate::name::object)]
     name: Option<String>,
     /// The file. Default: rivven-report-NAME-TIME.zip
     #[arg(short, long, value_name = "FILE.zip")]
     output: Option<PathBuf>,
-    /// The last lines of each log.
+    /// Number of recent lines per log.
     #[arg(long, value_name = "LINES", default_value_t = 2_000, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     tail: i64,
 }
@@ -54,7 +54,7 @@ pub async fn run(args: &ReportArgs, target: &Target) -> Result<ExitCode, Error> 
         |error: &dyn std::fmt::Display| Error::Usage(format!("{}: {error}", path.display()));
     if path.exists() {
         return Err(unwritable(
-            &"there is such a file already; name another one with --output",
+            &"the file already exists; name another one with --output",
         ));
     }
     let found = collect::collect(&server, args.name.as_deref(), args.tail).await?;
@@ -146,14 +146,14 @@ fn readme(found: &Found, taken: &Taken, now: DateTime<Utc>) -> String {
     let mut text = format!(
         "Rivven clusters as kubectl rivven report found them at {made}.
 
-Look through it before you share it. No Secret was read, and {} stands where something may have been secret. But a
-password that looks like any word is found only if its name or its place tells.
+Review it before you share it. No Secret was read, and {} replaces values that may be secret. A
+password that looks like an ordinary word is recognized only by its key or its position.
 ",
         words::OUT
     );
     for (title, lines) in [
         ("Could not be read", &found.unread),
-        ("Taken out of objects", &taken.places),
+        ("Redacted in objects", &taken.places),
     ] {
         let _ = writeln!(
             text,
@@ -248,7 +248,7 @@ fn events(events: Vec<Value>) -> String {
         format!("{at} {grade} {kind}/{name} {reason} x{times_seen}: {message}\n")
     };
     if events.is_empty() {
-        return "There are none. Kubernetes forgets Events after an hour.\n".to_owned();
+        return "There are none. Kubernetes deletes Events after an hour.\n".to_owned();
     }
     let mut lines: Vec<String> = events.into_iter().map(line).collect();
     lines.sort_unstable();

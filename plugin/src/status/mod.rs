@@ -28,23 +28,23 @@ const PACE: Duration = Duration::from_secs(2);
 /// What to show.
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
-    /// A cluster. Default: all of the namespace.
+    /// A cluster. Default: all in the namespace.
     #[arg(value_parser = crate::name::object)]
     name: Option<String>,
     /// The clusters of all namespaces.
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// Show it again whenever it has changed.
+    /// Print the status again when it changes.
     #[arg(short, long)]
     watch: bool,
-    /// How to show it.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     output: Option<Format>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// A row for every cluster, also for the many that are well.
+    /// A row for every cluster, including healthy ones.
     Wide,
     /// For scripts.
     Json,

@@ -51,7 +51,7 @@ pub fn draw(overview: &Overview, now: DateTime<Utc>, width: usize, wide: bool) -
         Operator::Absent => {
             wrapped(
                 "",
-                "No pod of an operator is there: unless one runs elsewhere, what follows is out of date.",
+                "No operator pod was found: unless one runs elsewhere, what follows is out of date.",
                 width,
             ) + "\n"
         }
@@ -270,7 +270,7 @@ fn tally(of: &Dependents) -> String {
     format!(
         "{}{}{}",
         of.count,
-        some(of.not_well.len(), "not well"),
+        some(of.not_well.len(), "unhealthy"),
         some(of.waiting + of.stopped, "waiting for the cluster")
     )
 }
@@ -349,7 +349,7 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
     if shown < well.len() {
         let _ = writeln!(
             screen,
-            "and {} more that are well; -o wide shows all",
+            "and {} more that are healthy; -o wide shows all",
             well.len() - shown
         );
     }

@@ -23,7 +23,7 @@ impl Why {
     /// From a status.
     pub(super) fn new(reason: &str, message: &str) -> Self {
         let known = Reason::ALL.iter().find(|known| known.as_str() == reason);
-        let remedy = known.map(|known| text::without_links(known.remedy()));
+        let remedy = known.map(|known| known.remedy().to_owned());
         Self {
             reason: text::plain(reason),
             message: text::plain(message),
@@ -41,9 +41,9 @@ impl Why {
     pub(super) fn unseen() -> Self {
         Self {
             reason: "NotSeenYet".to_owned(),
-            message: "the operator has not looked at the newest spec yet".to_owned(),
+            message: "the operator has not processed the newest spec yet".to_owned(),
             remedy: Some(
-                "Wait a moment; if it lasts, see whether the operator runs and watches this namespace.".to_owned(),
+                "Wait a moment; if it persists, see whether the operator runs and watches this namespace.".to_owned(),
             ),
         }
     }

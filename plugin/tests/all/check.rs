@@ -82,7 +82,7 @@ fn checks_of_an_unreconciled_cluster_are_unknown() {
     let said = Terminal::at(&sim).run("check x").out;
     for point in [
         "Expired records are deleted",
-        "The version is named",
+        "The version is pinned",
         "Clients present a certificate",
     ] {
         assert!(said.contains(&format!("[?] {point}")), "{said}");

@@ -13,7 +13,7 @@ fn a_wrong_name_is_told_with_the_right_ones() {
         "status", "nodes", "raft", "check", "logs", "report", "restart", "pause", "resume",
     ] {
         let said = terminal.run(&format!("{command} orderz"));
-        let words = "kubectl rivven: no RivvenCluster orderz in namespace default; there is none; those of all namespaces: kubectl rivven status -A\n";
+        let words = "kubectl rivven: no RivvenCluster orderz in namespace default; there is none; to list all namespaces: kubectl rivven status -A\n";
         assert_eq!(
             (said.code, said.err.as_str(), said.out.as_str()),
             (2, words, ""),

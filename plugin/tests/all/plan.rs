@@ -266,7 +266,7 @@ async fn a_secret_of_somebody_else_is_told_of_without_reading_it() {
     let new = terminal.run("plan -f x.yaml");
     let words = |said: &Said| said.out.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(
-        words(&new).contains("Unknown whether somebody else has a Secret rivven-x-auth"),
+        words(&new).contains("Unknown whether a Secret rivven-x-auth with another owner"),
         "{new:?}"
     );
     world.sim.apply(cluster(&spec));
@@ -277,7 +277,7 @@ async fn a_secret_of_somebody_else_is_told_of_without_reading_it() {
         &json!({ "config": { "logLevel": "debug" } }),
     );
     assert!(
-        held.code == 1 && words(&held).contains("Held up Secret of the needed name exists"),
+        held.code == 1 && words(&held).contains("Blocked Secret with the required name exists"),
         "{held:?}"
     );
 }
@@ -353,7 +353,7 @@ async fn brokers_with_a_certificate_are_planned_without_reading_it() {
     assert!(
         nothing
             .out
-            .contains("whether what is in Secret brokers can be used"),
+            .contains("whether the content of Secret brokers is valid"),
         "{nothing:?}"
     );
     let restart = plan(

@@ -31,7 +31,7 @@ async fn members_are_known_of_a_cluster_that_is_ready() {
     world.settle().await.ok();
     let said = terminal.run("raft x").out;
     assert!(
-        said.contains("Who votes, and who only learns, is told of a cluster that is Ready."),
+        said.contains("Voters and learners are shown only when the cluster is Ready."),
         "{said}"
     );
     assert!(

@@ -107,7 +107,7 @@ async fn a_success_is_recorded_and_leaves_nothing_behind() {
         .assert(0, &["Backups 1, rehearsed"]);
     terminal
         .run("check x")
-        .assert(1, &["[x] Recovery was tried: rehearsed"]);
+        .assert(1, &["[x] Recovery was tested: rehearsed"]);
     terminal.run("backups").assert(0, &["b x Ready"]);
 
     let copy = created(&world, "rivvenclusters", "rehearsal").unwrap();
@@ -182,7 +182,7 @@ async fn leftovers_are_named_and_one_of_several_backups_must_be_chosen() {
         .assert(2, &["kubectl delete rivvencluster left", "--backup: b, c"]);
     terminal
         .run("rehearse x --backup c")
-        .assert(2, &["has made no backup"]);
+        .assert(2, &["has not run a backup"]);
     terminal
         .run("rehearse left --backup b")
         .assert(2, &["left has no RivvenBackup"]);

@@ -348,7 +348,7 @@ async fn the_right_to_view_is_enough_and_what_is_missing_is_told() {
     terminal.file("mine.zip", "mine");
     let said = terminal.run("report x -o mine.zip");
     assert!(
-        said.code == 2 && said.err.contains("there is such a file already"),
+        said.code == 2 && said.err.contains("the file already exists"),
         "{said:?}"
     );
     assert_eq!(terminal.read("mine.zip"), b"mine");

@@ -122,7 +122,7 @@ fn a_hundred_clusters_in_less_than_a_third_of_a_second() {
     let of = |name: &str| json!({ "clusterRef": { "name": name } });
     let names: Vec<String> = (0..100).map(|n| format!("c{n:02}")).collect();
     for (n, name) in names.iter().enumerate() {
-        let crash = ("CrashLoop", "broker 0: it ended with code 1 (Error)");
+        let crash = ("CrashLoop", "broker 0: it exited with code 1 (Error)");
         let (phase, why) = if n == 42 {
             ("Degraded", crash)
         } else {
@@ -236,7 +236,7 @@ fn exit_codes_tell_scripts_how_it_is() {
     sim.apply(json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "metadata": { "name": "good" }, "spec": { "replicas": 2 } }));
     let said = terminal.run("status good");
     assert!(
-        said.code == 1 && said.out.contains("has not looked at the newest spec yet"),
+        said.code == 1 && said.out.contains("has not processed the newest spec yet"),
         "{said:?}"
     );
     let refused = told(
@@ -315,7 +315,7 @@ fn status_is_unknown_without_an_operator() {
     );
     let said = terminal.run("status");
     assert!(
-        said.code == 2 && said.out.contains("No pod of an operator is there"),
+        said.code == 2 && said.out.contains("No operator pod was found"),
         "{said:?}"
     );
 }

@@ -20,7 +20,7 @@ pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u3
     let members: Vec<Member> = desired.map(|(member, _)| member.clone()).collect();
     brokers.bootstrap(address, token, &members).await?;
     Ok(format!(
-        "{} was told of {} members",
+        "{} was bootstrapped with {} members",
         address.pod,
         members.len()
     ))
@@ -48,12 +48,12 @@ pub(super) async fn run_on_leader(
         Step::AddLearner { ordinal } => {
             let Some((learner, _)) = member(*ordinal) else {
                 return Err(StepError::Internal(format!(
-                    "broker {ordinal} was not looked at"
+                    "broker {ordinal} was not checked"
                 )));
             };
             (
                 brokers.add_learner(leader, token, learner).await,
-                format!("{} learns what the others know", learner.node_id),
+                format!("{} was added as a learner", learner.node_id),
             )
         }
         Step::ChangeVoters { voters } => {
@@ -74,7 +74,7 @@ pub(super) async fn run_on_leader(
             let outcome = elect_leaders(brokers, leader, token, cluster, leaders).await;
             (
                 outcome,
-                format!("{} partitions were given other leaders", leaders.len()),
+                format!("leadership of {} partitions moved", leaders.len()),
             )
         }
         Step::Reassign {
@@ -93,7 +93,7 @@ pub(super) async fn run_on_leader(
         }
         other => {
             return Err(StepError::Internal(format!(
-                "{} is no step for a leader",
+                "{} is not a step for a leader",
                 other.name()
             )));
         }

@@ -127,7 +127,7 @@ async fn run_step(
             executor
                 .merge::<RivvenCluster>(&namespace, &name, patch)
                 .await?;
-            Ok("noted that the cluster was formed".to_owned())
+            Ok("recorded that the cluster was formed".to_owned())
         }
         Step::HaltRollout {
             broker,
@@ -158,7 +158,7 @@ async fn run_step(
             });
             patch_claim(claim, patch).await?;
             Ok(format!(
-                "{} asked for of volume claim {claim}",
+                "{} requested for volume claim {claim}",
                 quantity(*bytes)
             ))
         }
@@ -182,9 +182,9 @@ async fn run_step(
             let value = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
             let patch = json!({ "metadata": { "uid": uid, "annotations": value } });
             patch_claim(claim, patch).await?;
-            let size = bytes.map_or_else(|| "what the spec says".to_owned(), quantity);
+            let size = bytes.map_or_else(|| "the size in the spec".to_owned(), quantity);
             Ok(format!(
-                "noted on volume claim {claim} that volumes have {size}"
+                "recorded on volume claim {claim} that volumes have {size}"
             ))
         }
         Step::OrphanStatefulSet { uid } => {
@@ -193,7 +193,7 @@ async fn run_step(
                 .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Orphan))
                 .await?;
             Ok(format!(
-                "StatefulSet {set} taken away from around its brokers; it is made anew"
+                "StatefulSet {set} deleted in order to recreate it; its brokers keep running"
             ))
         }
         Step::Scale { uid, replicas } => {
@@ -211,7 +211,7 @@ async fn run_step(
         Step::DeletePod { ordinal, uid } => {
             let pod = names::pod(&name, *ordinal);
             executor.delete::<Pod>(&namespace, &pod, uid, None).await?;
-            Ok(format!("pod {pod}, which no StatefulSet keeps, is stopped"))
+            Ok(format!("pod {pod}, which no StatefulSet owns, is stopped"))
         }
         Step::RecordMoves { moves } => {
             let value = if moves.is_empty() {
@@ -225,10 +225,7 @@ async fn run_step(
             executor
                 .merge::<RivvenCluster>(&namespace, &name, json!({ "metadata": metadata }))
                 .await?;
-            Ok(format!(
-                "noted that {} replicas are on the move",
-                moves.len()
-            ))
+            Ok(format!("recorded that {} replicas are moving", moves.len()))
         }
         Step::RecordEmpty { claim, uid, since } => {
             let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
@@ -236,7 +233,7 @@ async fn run_step(
                 json!({ "metadata": { "uid": uid, "annotations": { names::EMPTY_SINCE: since } } });
             patch_claim(claim, patch).await?;
             Ok(format!(
-                "noted on volume claim {claim} whether its broker is empty"
+                "recorded on volume claim {claim} whether its broker is empty"
             ))
         }
         Step::AddLearner { .. }
@@ -263,7 +260,7 @@ async fn run_step(
             let pod = names::pod(&name, *ordinal);
             executor.evict(&namespace, &pod, uid).await?;
             Ok(format!(
-                "pod {pod} evicted; it restarts at the wanted revision"
+                "pod {pod} evicted; it restarts at the desired revision"
             ))
         }
         Step::DeleteStatefulSet { uid } => {
@@ -278,7 +275,7 @@ async fn run_step(
             let patch = json!({ "metadata": { "uid": uid, "labels": { APPLICATION: null } } });
             patch_claim(claim, patch).await?;
             Ok(format!(
-                "volume claim {claim} stays, and no application claims it"
+                "volume claim {claim} is kept, and no deployment tool tracks it any more"
             ))
         }
         Step::DeleteVolume { claim, uid } => {
@@ -304,7 +301,7 @@ async fn halt_rollout(
         revision: revision.to_owned(),
         broker,
         message: format!(
-            "the rollout was halted, and the last spec that every broker ran well on is in force: {why}"
+            "the rollout was halted, and the last spec with which all brokers were healthy is in force: {why}"
         ),
     };
     let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);

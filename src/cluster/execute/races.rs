@@ -60,7 +60,7 @@ pub(super) async fn ensure_size_not_requested(
     if asked == Some(bytes.to_string()) {
         let size = quantity(bytes);
         return Err(StepError::conflict(format!(
-            "{size} was asked for of volume claim {claim} already"
+            "{size} was already requested for volume claim {claim}"
         )));
     }
     Ok(())

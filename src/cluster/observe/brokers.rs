@@ -337,7 +337,7 @@ fn token_remedy(cluster: ObjectKey<'_>) -> String {
         namespace, name, ..
     } = cluster;
     format!(
-        "Secret {} was deleted and made anew: put the former one back, or restart all brokers at once: kubectl delete pods --namespace {namespace} --selector {}={name}",
+        "Secret {} was deleted and recreated: restore the old one, or restart all brokers at once: kubectl delete pods --namespace {namespace} --selector {}={name}",
         names::auth_secret(name),
         names::CLUSTER
     )

@@ -110,10 +110,10 @@ fn trust_error(
     now: DateTime<Utc>,
 ) -> Option<String> {
     let refused = tls::disbelief(&old.authorities, &new.shown, host, now)
-        .map(|why| format!("brokers that run do not believe the new certificate ({why})"));
+        .map(|why| format!("running brokers do not trust the new certificate ({why})"));
     refused.or_else(|| {
         tls::disbelief(&new.authorities, &old.shown, host, now).map(|why| {
-            format!("brokers would not believe those that still run with the old one ({why})")
+            format!("brokers would not trust those that still run with the old one ({why})")
         })
     })
 }

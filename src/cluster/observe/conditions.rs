@@ -34,7 +34,7 @@ pub(crate) fn retention_status(
         let unread = unreadable_scopes::<RivvenTopic>(caches, &cluster.namespace()?, &cluster.name_any());
         let place = describe_scope(unread.first()?);
         Some(format!(
-            "a RivvenTopic in {place} may manage a topic that no other does, and the operator cannot read it"
+            "the operator cannot read {place}, where a RivvenTopic may manage a topic that looks unmanaged"
         ))
     });
     Some(Enforcement {

@@ -59,7 +59,7 @@ pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<St
     unread.dedup();
     all.extend(unread.iter().map(|scope| {
         format!(
-            "whatever does in {}, which cannot be read",
+            "possibly objects in {}, which cannot be read",
             describe_scope(scope)
         )
     }));

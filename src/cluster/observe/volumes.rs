@@ -90,7 +90,7 @@ async fn measure_volumes(
 ) {
     let Some(kubelets) = &observer.kubelets else {
         let why =
-            "the operator may not ask the kubelets: volumeFigures.enabled of its chart is false";
+            "volume usage is not collected: volumeFigures.enabled of the operator's chart is false";
         for claim in brokers
             .iter_mut()
             .filter_map(|broker| broker.claim.as_mut())

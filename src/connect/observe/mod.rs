@@ -175,7 +175,7 @@ fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec)
     let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, |c| {
         c.spec.users().is_some()
     });
-    let why = "clusterRef: the brokers ask for a login (auth.mechanism: scram), and a worker has no setting for one; refer to a cluster that asks for none";
+    let why = "clusterRef: the brokers require a login (auth.mechanism: scram), which workers do not support; refer to a cluster without SCRAM";
     needs_login.then(|| why.to_owned()).into_iter().collect()
 }
 

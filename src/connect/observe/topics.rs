@@ -105,13 +105,13 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
     let unread = unreadable_scopes::<RivvenTopic>(caches, cluster_ns, cluster);
     let unread = unread.first().map(|scope| {
         format!(
-            "a RivvenTopic in {} may be to make it: the operator cannot read it",
+            "a RivvenTopic in {}, which the operator cannot read, may create it",
             describe_scope(scope)
         )
     });
     let promised = sources.chain(sinks).filter_map(|topic| {
         let reason = owner(topic).map(|(namespace, name)| {
-            format!("RivvenTopic {namespace}/{name} is to make it: see there")
+            format!("RivvenTopic {namespace}/{name} will create it: see its status")
         });
         Some((topic.clone(), reason.or_else(|| unread.clone())?))
     });

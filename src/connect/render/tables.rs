@@ -26,7 +26,7 @@ pub(super) fn config(source: &SourceConnector, image: &str) -> Result<Map<String
         _ if tables.is_empty() => return Ok(config),
         "postgres-cdc" => "tables",
         "mysql-cdc" => "include_tables",
-        _ => return Err("tables: go with postgres-cdc and mysql-cdc only; take them out".into()),
+        _ => return Err("tables: apply to postgres-cdc and mysql-cdc only; remove them".into()),
     };
     if is_shipped(image) {
         config.insert(key.to_owned(), tables.iter().map(with_rules).collect());

@@ -120,7 +120,7 @@ pub fn source(
     if let Some(pattern) = &source.topic_routing {
         if !cdc {
             return Err(refusal(
-                "topicRouting: the worker routes the records of postgres-cdc and mysql-cdc only; take it out",
+                "topicRouting: the worker routes the records of postgres-cdc and mysql-cdc only; remove it",
             ));
         }
         check_routing(pattern)?;
@@ -286,7 +286,7 @@ pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Res
     match source.connector.as_str() {
         // The worker parses its connection string as a URL, and the failure ends the process.
         "postgres-cdc" => Err(refusal(format!(
-            "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would go down, with every connector on it; {USE_SHIPPED}, or take the source out"
+            "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would crash, with every connector on it; {USE_SHIPPED}, or remove the source"
         ))),
         "mysql-cdc" => check_mysql(source),
         _ => Ok(()),
@@ -310,11 +310,11 @@ fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
         ),
         (
             source.topic_routing.is_some() || free("topic_routing"),
-            "topicRouting: the released worker (0.0.22) publishes every record to topic; take it out",
+            "topicRouting: the released worker (0.0.22) publishes every record to topic; remove it",
         ),
         (
             snapshot,
-            "mysqlCdc.snapshotMode: the released worker (0.0.22) reads no rows that are there already; set never",
+            "mysqlCdc.snapshotMode: the released worker (0.0.22) does not read existing rows; set never",
         ),
     ];
     lacks
@@ -332,7 +332,7 @@ pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
     }
     // The worker has no crypto provider, so it panics and exits with code 0 (observed on 0.0.22).
     vec![format!(
-        "tls: the released worker (0.0.22) goes down at its first TLS connection; {USE_SHIPPED}, or take tls out"
+        "tls: the released worker (0.0.22) crashes at its first TLS connection; {USE_SHIPPED}, or remove tls"
     )]
 }
 
@@ -369,7 +369,7 @@ fn source_fields(source: &SourceConnector, typed: &mut Map<String, Value>) -> Re
             .is_some_and(|plugin| plugin != "pgoutput")
         {
             return Err(refusal(
-                "postgresCdc.decodingPlugin: the worker decodes pgoutput only; set it, or take it out",
+                "postgresCdc.decodingPlugin: the worker decodes pgoutput only; set it, or remove it",
             ));
         }
         set("slot_name", json!(cdc.slot_name));
@@ -491,14 +491,14 @@ fn config<'a>(
     for (key, bytes) in secret.into_iter().flatten() {
         let Ok(value) = std::str::from_utf8(bytes) else {
             return Err(refusal(format!(
-                "configSecretRef: the value of {key} is no text"
+                "configSecretRef: the value of {key} is not text"
             )));
         };
         let path = path(key);
         let bare = path.last().is_some_and(|last| NUMERIC_KEYS.contains(last));
         if bare && value.parse::<u32>().is_err() {
             return Err(refusal(format!(
-                "configSecretRef: the value of {key} is no number"
+                "configSecretRef: the value of {key} is not a number"
             )));
         }
         let name = variable(id, key);
@@ -622,12 +622,12 @@ fn check_postgres(config: &Node) -> Result<(), Cause> {
         (
             "slot_name",
             &|v| text(v, 63),
-            "a text of at most 63 characters",
+            "a string of at most 63 characters",
         ),
         (
             "publication_name",
             &|v| text(v, 63),
-            "a text of at most 63 characters",
+            "a string of at most 63 characters",
         ),
         ("port", &|v| number(v, 65535), "a port"),
         (
@@ -640,8 +640,8 @@ fn check_postgres(config: &Node) -> Result<(), Cause> {
             &|v| number(v, 3600),
             "a number from 1 to 3600",
         ),
-        ("schemas", &texts, "a list of texts"),
-        ("tables", &texts, "a list of texts"),
+        ("schemas", &texts, "a list of strings"),
+        ("tables", &texts, "a list of strings"),
         ("auto_create_slot", &Value::is_boolean, "true or false"),
         (
             "auto_create_publication",
@@ -675,7 +675,7 @@ fn check_routing(pattern: &str) -> Result<(), Cause> {
             .strip_prefix('{')
             .and_then(|inner| inner.split_once('}'))
         else {
-            return wrong("has a brace without its other");
+            return wrong("has an unmatched brace");
         };
         if !PLACEHOLDERS.contains(&name) {
             return wrong(&format!(
@@ -689,6 +689,6 @@ fn check_routing(pattern: &str) -> Result<(), Cause> {
     if pattern.chars().all(legal) {
         Ok(())
     } else {
-        wrong("has characters that no topic's name may have")
+        wrong("has characters that are not allowed in a topic name")
     }
 }

@@ -79,9 +79,9 @@ impl fmt::Display for Unreadable {
         match &self.scope {
             _ if !self.refused => Ok(()),
             Some(_) => f.write_str(
-                "; if the namespace was deleted, take it out of watchNamespaces, else give the operator its Role there again",
+                "; if the namespace was deleted, remove it from watchNamespaces; otherwise restore the operator's Role there",
             ),
-            None => f.write_str("; give the operator its ClusterRole again"),
+            None => f.write_str("; restore the operator's ClusterRole"),
         }
     }
 }

@@ -74,7 +74,7 @@ impl Executor {
         let [kind, name] = ["/kind", "/metadata/name"].map(|of| text(of).unwrap_or_default());
         let done = match live {
             Some(live) if exists && compare::was_changed_by_others(desired, live) => {
-                "brought back to what is wanted"
+                "reverted to the desired state"
             }
             _ if exists => "updated",
             _ => "created",

@@ -15,7 +15,7 @@ pub enum StepError {
     #[error("the object changed meanwhile: {0}")]
     Moved(String),
     /// A disruption budget or a rate limit blocks the step for now. Not a fault.
-    #[error("held back: {0}")]
+    #[error("blocked: {0}")]
     Held(String),
     /// An expected rejection by the API server or a broker. It is recorded for the next reconcile,
     /// and other steps may continue. Not a fault.

@@ -70,7 +70,7 @@ impl Executor {
             Rights::Everything => Ok(()),
             Rights::Guarded(until) => {
                 sleep_until(until).await;
-                let why = "an earlier leader could write until now";
+                let why = "the previous leader may have written since the last read";
                 Err(StepError::conflict(why))
             }
         }

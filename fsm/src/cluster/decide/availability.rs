@@ -61,7 +61,7 @@ impl Availability {
             || {
                 Health::Starting(
                     Reason::BrokersStarting,
-                    format!("broker {ordinal} was not looked at"),
+                    format!("broker {ordinal} was not checked"),
                 )
             },
             |broker| diagnose(broker, now),

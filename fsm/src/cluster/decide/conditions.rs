@@ -166,7 +166,7 @@ fn certificate_problem(certificate: &Certificate) -> Option<Cause> {
     if let Some(why) = &certificate.awaited {
         return Some(Cause::new(Reason::CertificateNotIssued, why));
     }
-    let message = "the certificate ends within two weeks; put a newer one into its Secret";
+    let message = "the certificate expires within two weeks; put a newer one into its Secret";
     certificate
         .ends_soon
         .then(|| Cause::new(Reason::CertificateEnding, message))
@@ -182,7 +182,7 @@ fn restart_advised(decision: Decision<Step>, observed: &Observation) -> Decision
     let Some(Outdated { risks, restart }) = outdated else {
         return decision;
     };
-    let message = format!("{}; a restart ends that: {restart}", risks.join("; "));
+    let message = format!("{}; a restart fixes that: {restart}", risks.join("; "));
     decision.with_condition(
         ConditionType::RestartAdvised,
         true,
@@ -213,14 +213,17 @@ fn monitored(decision: Decision<Step>, observed: &Observation) -> Decision<Step>
 fn clients_restricted(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
     let (reason, who) = match observed.exposure {
         None => return decision,
-        Some(Exposure::Namespaces) => (Reason::OpenToAllNamespaces, "every pod of this Kubernetes"),
+        Some(Exposure::Namespaces) => (
+            Reason::OpenToAllNamespaces,
+            "every pod of this Kubernetes cluster",
+        ),
         Some(Exposure::Outside) => (
             Reason::OpenToOutside,
-            "whoever reaches the addresses of externalAccess",
+            "anyone who can reach the addresses of externalAccess",
         ),
     };
     let message = format!(
-        "{who} can read and delete every record, as these brokers ask nobody to log in. {}",
+        "{who} can read and delete every record, because these brokers have no authentication. {}",
         reason.remedy()
     );
     decision.with_condition(ConditionType::ClientsRestricted, false, reason, message)
@@ -253,10 +256,11 @@ fn downtime(observed: &Observation) -> Option<String> {
     }
     if observed.replicas == 2 && observed.capabilities.clustering {
         return Some(format!(
-            "without broker {ordinal} the other is no majority; nothing can be written while it restarts"
+            "without broker {ordinal} there is no quorum; nothing can be written while it restarts"
         ));
     }
     let lost = observed.partitions.out_of_service_without(ordinal);
-    (!lost.is_empty())
-        .then(|| format!("no replica can stand in for broker {ordinal} while it restarts: {lost}"))
+    (!lost.is_empty()).then(|| {
+        format!("no replica can take over from broker {ordinal} while it restarts: {lost}")
+    })
 }

@@ -112,7 +112,7 @@ fn next_growth(observed: &Observation) -> String {
         return String::new();
     };
     let until = until.to_rfc3339_opts(SecondsFormat::Secs, true);
-    format!(" The volumes have just grown, and do so by themselves again from {until} on.")
+    format!(" The volumes were just expanded; the next automatic expansion is possible at {until}.")
 }
 
 /// Why nobody knows how full the volume of this broker is.
@@ -124,7 +124,7 @@ fn unknown(broker: &Broker) -> Option<String> {
     {
         Some((_, Usage::Known(_))) => None,
         Some((claim, Usage::Unknown { why })) => {
-            Some(format!("how full {claim} is, is not known: {why}"))
+            Some(format!("the usage of {claim} is not known: {why}"))
         }
         Some((_, Usage::NotRead)) | None => {
             Some(format!("broker {} has no volume", broker.ordinal))

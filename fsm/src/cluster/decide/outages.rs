@@ -52,7 +52,7 @@ fn records_gone(canary: &Canary, cluster: &str) -> Option<Cause> {
         .and(canary.state().lost_at)?
         .format("%Y-%m-%d %H:%M UTC");
     let message = format!(
-        "the records are gone: broker 0 started without them at {lost_at}; {}; to confirm the loss and go on: kubectl annotate rivvencluster {cluster} rivven.io/canary-",
+        "the records are gone: broker 0 started without them at {lost_at}; {}; to confirm the loss and continue: kubectl annotate rivvencluster {cluster} rivven.io/canary-",
         how_to_restore(canary)
     );
     Some(Cause::new(Reason::RecordsGone, message))
@@ -63,7 +63,7 @@ fn how_to_restore(canary: &Canary) -> String {
         return "no RivvenBackup reports a restore point from before the loss".to_owned();
     };
     format!(
-        "to restore the newest restore point from before: kubectl rivven restore {backup} -n {} --point {point} (with --rename OLD=NEW for topics that have new records)",
+        "to restore the newest restore point from before the loss: kubectl rivven restore {backup} -n {} --point {point} (with --rename OLD=NEW for topics that have new records)",
         canary.namespace
     )
 }
@@ -126,7 +126,7 @@ fn advice(
             "correct version, image or imagePullSecrets".to_owned()
         }
         Reason::OutsideMaintenanceWindow => {
-            format!("to go on now: kubectl rivven restart {cluster} --now")
+            format!("to continue now: kubectl rivven restart {cluster} --now")
         }
         _ => return None,
     })

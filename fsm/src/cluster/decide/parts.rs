@@ -65,7 +65,7 @@ pub const PARTS: [PartRule; 6] = [
     },
     PartRule {
         part: Part::Form,
-        does: "the brokers become one cluster",
+        does: "the brokers form a cluster",
         acts_beside: &[],
         waits_for: &[],
         plan: |observed, _| formation::plan(observed),
@@ -84,7 +84,7 @@ pub const PARTS: [PartRule; 6] = [
     },
     PartRule {
         part: Part::ScaleOut,
-        does: "brokers are added, and replicas that are being moved arrive",
+        does: "brokers are added, and replica moves complete",
         acts_beside: &[],
         waits_for: &[Part::Expand],
         plan: |observed, _| scaling::plan_out(observed),
@@ -127,7 +127,7 @@ fn upgrade(observed: &Observation, _: DateTime<Utc>) -> Plan {
     }
     match (rollout::plan(observed), unavailable_surplus_voter(observed)) {
         (Plan::Act { .. }, Some(voter)) => {
-            let message = format!("broker {voter} is to leave and is not known to be well");
+            let message = format!("broker {voter} is being removed and is not known to be healthy");
             Plan::wait(Reason::AnotherBrokerDown, message, None)
         }
         (plan, _) => plan,

@@ -54,14 +54,14 @@ pub struct PhaseRule {
 pub const PHASES: &[PhaseRule] = &[
     // Whoever reads this can still save the records.
     PhaseRule {
-        when: "somebody deleted the volume claim of a running broker",
+        when: "the volume claim of a running broker was deleted",
         after_serving: Some(Degraded),
         before_serving: Some(Degraded),
         reasons: Reasons::Only(&[Reason::VolumeClaimDeleted]),
         cause: |situation| records_at_risk(situation.observed),
     },
     PhaseRule {
-        when: "the storage fails to make a volume larger",
+        when: "a volume expansion fails",
         after_serving: Some(Degraded),
         before_serving: None,
         reasons: Reasons::Only(&[Reason::VolumeResizeFailed]),
@@ -76,7 +76,7 @@ pub const PHASES: &[PhaseRule] = &[
         cause: expansion,
     },
     PhaseRule {
-        when: "a broker has a fault, or a part needs a person",
+        when: "a broker has a fault, or a part needs manual action",
         after_serving: Some(Degraded),
         before_serving: Some(Degraded),
         reasons: Reasons::Any(FAULTS),
@@ -101,7 +101,7 @@ pub const PHASES: &[PhaseRule] = &[
         cause: scaling,
     },
     PhaseRule {
-        when: "the rollout needs a person",
+        when: "the rollout needs manual action",
         after_serving: Some(Degraded),
         before_serving: None,
         reasons: Reasons::Only(&[

@@ -83,7 +83,7 @@ fn apply(
     let decision = if objects::leave_brokers_alone(observed, &steps) {
         brokers(observed, now, Some(because), true)
     } else if objects::is_stateful_set_replaced(observed) {
-        let message = "the StatefulSet is made anew with the new size of volumes";
+        let message = "the StatefulSet is being recreated with the new volume size";
         decision_for_phase(
             observed,
             Phase::Scaling,

@@ -34,14 +34,14 @@ pub fn trouble(
 fn failure((what, reason): (&str, Reason), pod: &Pod) -> Cause {
     let Some(exit) = &pod.last_exit else {
         let why = pod.failed.as_deref().unwrap_or_default();
-        return Cause::new(reason, format!("the {what} did not end: {why}"));
+        return Cause::new(reason, format!("the {what} did not finish: {why}"));
     };
     if exit.reason == "OOMKilled" {
         let message = format!("the {what} was killed for using more memory than its limit");
         return Cause::new(Reason::OutOfMemory, message);
     }
     let words = match exit.log.as_str() {
-        "" => format!("it ended with code {} ({})", exit.code, exit.reason),
+        "" => format!("it exited with code {} ({})", exit.code, exit.reason),
         log => log.to_owned(),
     };
     let reason = if reason == Reason::BackupFailed && exit.code == FOREIGN_ARCHIVE {
@@ -51,6 +51,6 @@ fn failure((what, reason): (&str, Reason), pod: &Pod) -> Cause {
     };
     // Another attempt is another pod.
     let command = exit.command.trim_end_matches(" -p");
-    let message = format!("the {what} failed: {words} (the whole log: `{command}`)");
+    let message = format!("the {what} failed: {words} (full log: `{command}`)");
     Cause::new(reason, message)
 }

@@ -58,15 +58,14 @@ fn diagnose_missing(name: u32, missing: &MissingPod) -> Health {
         }
         MissingPod::Refused { why } => Health::Faulty(
             Reason::PodRefused,
-            format!("broker {name}: its pod cannot be made: {why}"),
+            format!("broker {name}: its pod cannot be created: {why}"),
         ),
     }
 }
 
 fn diagnose_stopping(name: u32, pod: &Pod, now: DateTime<Utc>) -> Health {
     if pod.is_stuck_terminating(now) {
-        let message =
-            format!("broker {name} was to stop and is still there: its node may not answer");
+        let message = format!("broker {name} is stuck terminating: its node may be unreachable");
         return Health::Faulty(Reason::BrokerNotStopped, message);
     }
     Health::Starting(
@@ -93,11 +92,11 @@ fn diagnose_answer(name: u32, answer: &Answer) -> Health {
         Answer::Reported { healthy: true, .. } => Health::Available,
         Answer::Reported { healthy: false, .. } => Health::Starting(
             Reason::BrokerNotReady,
-            format!("broker {name} says of itself that it is not healthy"),
+            format!("broker {name} reports that it is not healthy"),
         ),
         Answer::NotAsked => Health::Starting(
             Reason::BrokerSilent,
-            format!("broker {name} has not been asked yet"),
+            format!("broker {name} has not been checked yet"),
         ),
         Answer::Missing { why } => Health::Starting(
             Reason::BrokerSilent,
@@ -105,7 +104,7 @@ fn diagnose_answer(name: u32, answer: &Answer) -> Health {
         ),
         Answer::TokenRefused { remedy } => Health::Starting(
             Reason::TokenRefused,
-            format!("broker {name} does not take the operator's token; {remedy}"),
+            format!("broker {name} rejects the operator's token; {remedy}"),
         ),
     }
 }
@@ -170,7 +169,7 @@ fn scheduling_failure(
         ),
         _ => (
             Reason::Unschedulable,
-            format!("no node takes its pod: {why}"),
+            format!("its pod cannot be scheduled: {why}"),
         ),
     })
 }
@@ -200,14 +199,14 @@ fn waiting_failure(pod: &Pod, reason: &str, message: &str) -> Option<(Reason, St
 
 fn last_exit(pod: &Pod) -> String {
     let Some(exit) = &pod.last_exit else {
-        return "it ended".to_owned();
+        return "it exited".to_owned();
     };
     let words = match exit.log.trim() {
         "" => String::new(),
-        log => format!("; its last words: {log}"),
+        log => format!("; its last output: {log}"),
     };
     format!(
-        "it ended with code {} ({}){words} (the whole log: `{}`)",
+        "it exited with code {} ({}){words} (full log: `{}`)",
         exit.code, exit.reason, exit.command
     )
 }

@@ -128,7 +128,7 @@ impl Partitions {
                 Some(Cause::new(Reason::PartitionsUnknown, message))
             }
             Self::AccessDenied { why } => {
-                let message = format!("the brokers do not let the operator in: {why}");
+                let message = format!("the brokers reject the operator's login: {why}");
                 Some(Cause::new(Reason::LoginRefused, message))
             }
             Self::Unreplicated | Self::Known(_) => None,

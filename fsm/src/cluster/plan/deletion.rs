@@ -68,7 +68,7 @@ pub fn decide(observed: &Observation, deletion: Deletion) -> Decision<Step> {
         .extend(stage.waits_for.map(|what| Blocked {
             reason: Reason::WaitingForDeletion,
             on: None,
-            message: format!("{what} is not gone yet"),
+            message: format!("{what} is still being deleted"),
         }));
     let decision = stage
         .look_again
@@ -82,10 +82,7 @@ pub fn decide(observed: &Observation, deletion: Deletion) -> Decision<Step> {
 fn record(observed: &Observation, message: &str) -> Decision<Step> {
     let told = match observed.dependents.as_slice() {
         [] => String::new(),
-        dependents => format!(
-            "; still refer to it and are told: {}",
-            dependents.join(", ")
-        ),
+        dependents => format!("; still referenced by: {}", dependents.join(", ")),
     };
     let (phase, reason) = (Phase::Terminating, Reason::Deleting);
     Decision::toward(
@@ -121,7 +118,8 @@ fn end_restore(observed: &Observation, _: Deletion) -> Option<Stage> {
         _ => return None,
     };
     Some(
-        Stage::new("the restore is being ended", delete.into_iter().collect()).waits_for("its Job"),
+        Stage::new("the restore is being stopped", delete.into_iter().collect())
+            .waits_for("its Job"),
     )
 }
 
@@ -204,7 +202,7 @@ fn remove_finalizer(observed: &Observation, deletion: Deletion) -> Stage {
         (ReclaimPolicy::Delete, None) => "brokers stopped, volumes deleted".to_owned(),
         (ReclaimPolicy::Delete, Some(kept)) => {
             format!(
-                "brokers stopped, volumes deleted; kept, as not proven to be the cluster's: {kept}"
+                "brokers stopped, volumes deleted; kept, because their owner is unknown: {kept}"
             )
         }
         (ReclaimPolicy::Retain, None) => "brokers stopped, no volume exists".to_owned(),

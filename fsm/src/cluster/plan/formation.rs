@@ -73,7 +73,7 @@ fn keep_formed(observed: &Observation, voters: &BTreeSet<u32>, refusals: Vec<Cau
 fn form(observed: &Observation, refusals: Vec<Cause>) -> Plan {
     let Some(Cause { reason, message }) = refusals.into_iter().next() else {
         let message = format!(
-            "all {} brokers answer; they are being made one cluster",
+            "all {} brokers answer; forming the cluster",
             observed.replicas
         );
         return Plan::act(
@@ -99,7 +99,7 @@ fn finish_forming(observed: &Observation) -> Plan {
         return Plan::act(
             Step::MarkFormed,
             Reason::Forming,
-            "the brokers are one cluster; that is being noted",
+            "recording that the cluster has formed",
         );
     }
     if let Some(message) = not_all_voters(observed) {
@@ -131,7 +131,7 @@ fn disagreement(observed: &Observation, voters: &BTreeSet<u32>) -> Option<Cause>
             )),
             Some(Membership::Of { voters: known, .. }) if known == voters => None,
             Some(Membership::Of { .. }) => {
-                let message = format!("broker {ordinal} knows other voters than the leader");
+                let message = format!("broker {ordinal} and the leader report different voters");
                 Some(Cause::new(Reason::MembershipDiffers, message))
             }
             Some(Membership::Alone | Membership::Unknown) => {
@@ -164,7 +164,7 @@ fn already_bootstrapped(observed: &Observation) -> Option<String> {
         |broker: &&Broker| matches!(broker.membership(), Some(Membership::Of { .. }));
     let told = observed.desired_brokers().find(knows_members)?;
     Some(format!(
-        "broker {} knows the members and tells the others",
+        "broker {} is sending the membership to the others",
         told.ordinal
     ))
 }
@@ -173,7 +173,7 @@ fn already_bootstrapped(observed: &Observation) -> Option<String> {
 /// cluster would hide that.
 fn formed_before(observed: &Observation) -> Option<String> {
     observed.formed.then(|| {
-        "this cluster was formed before, and no broker knows of it any more: all volumes are new or empty".to_owned()
+        "this cluster was formed before, and no broker has its membership any more: all volumes are new or empty".to_owned()
     })
 }
 
@@ -186,7 +186,7 @@ fn foreign_members(observed: &Observation) -> Option<String> {
     let surplus_leader = surplus_leader.and_then(|ordinal| observed.broker(ordinal));
     observed.desired_brokers().chain(surplus_leader).find_map(|broker| match broker.membership() {
         Some(Membership::Of { foreign, .. }) if !foreign.is_empty() => Some(format!(
-            "broker {} is in a cluster with {}, which is none of this cluster's brokers: its volume is another cluster's",
+            "broker {} is in a cluster with {}, which is not a broker of this cluster: its volume belongs to another cluster",
             broker.ordinal,
             foreign.join(", ")
         )),
@@ -203,11 +203,11 @@ fn not_all_voters(observed: &Observation) -> Option<String> {
                 broker.ordinal
             ));
         };
-        let eyes = format!("in the eyes of broker {}", broker.ordinal);
+        let eyes = format!("according to broker {}", broker.ordinal);
         if let Some(missing) = (0..observed.replicas).find(|ordinal| !voters.contains(ordinal)) {
             return Some(format!("broker {missing} is not a voter {eyes}"));
         }
         let surplus = voters.range(observed.replicas..).next()?;
-        Some(format!("broker {surplus} is a voter and not wanted {eyes}"))
+        Some(format!("broker {surplus} is an unexpected voter {eyes}"))
     })
 }

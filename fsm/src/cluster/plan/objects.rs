@@ -108,12 +108,12 @@ fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
     let (on, message) = if kinds.len() > 1 {
         let kinds = kinds.join(", ");
         let message = format!(
-            "{kinds} of the needed names exist and are not this cluster's; rename this cluster or remove them (after a restore: docs/restore.md)"
+            "{kinds} with the required names exist and do not belong to this cluster; rename this cluster or remove them (after a restore: docs/backup.md#restore-kubernetes-objects)"
         );
         (kinds, message)
     } else {
         let message = format!(
-            "{kind} of the needed name exists and belongs to {owner}; rename this cluster or remove it"
+            "{kind} with the required name exists and belongs to {owner}; rename this cluster or remove it"
         );
         (kind.to_owned(), message)
     };
@@ -158,7 +158,7 @@ fn foreign_volume(observed: &Observation) -> Option<Blocked> {
     }
     let names = names.join(", ");
     let message = format!(
-        "volume claims {names} exist and nothing proves that they are this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
+        "volume claims {names} exist and are not marked as this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
     );
     Some(Blocked {
         reason: Reason::StaleVolume,
@@ -180,7 +180,7 @@ fn adopt(claim: &Claim) -> Step {
 
 fn awaited_certificate(observed: &Observation) -> Option<Cause> {
     let why = observed.certificate.as_ref()?.awaited.as_ref()?;
-    let message = format!("the certificate of the brokers is awaited: {why}");
+    let message = format!("waiting for the brokers' certificate: {why}");
     Some(Cause::new(Reason::CertificateNotIssued, message))
 }
 

@@ -96,5 +96,5 @@ fn a_restore_whose_numbers_are_lost_claims_none() {
         decision.message
     };
     assert!(told(10).contains("10 records were written"), "{}", told(10));
-    assert!(told(0).contains("told of no records"), "{}", told(0));
+    assert!(told(0).contains("reported no records"), "{}", told(0));
 }

@@ -148,7 +148,7 @@ async fn a_release_is_a_cluster_with_topics_that_takes_a_record() -> Result<()> 
         "it tells how to connect: {notes}"
     );
     ensure!(
-        notes.contains("cluster.replicas is 1"),
+        notes.contains("runs as a single broker"),
         "and what is not fit for production: {notes}"
     );
     place.cluster_is("shop", Phase::Ready).await?;

@@ -133,7 +133,7 @@ fn token_refused(next: &NextRestart<'_>) -> Option<String> {
         return None;
     };
     Some(format!(
-        "broker {} does not take the operator's token; {remedy}",
+        "broker {} rejects the operator's token; {remedy}",
         next.broker.ordinal
     ))
 }
@@ -145,7 +145,7 @@ fn silent(next: &NextRestart<'_>) -> Option<String> {
         Answer::NotAsked | Answer::Missing { .. }
     );
     is_silent
-        .then(|| format!("broker {ordinal} has not answered the operator, so nobody knows what its restart takes away"))
+        .then(|| format!("broker {ordinal} has not answered the operator, so the impact of its restart is not known"))
 }
 
 /// Closes the race with an election, during which every broker reports that it is not healthy.
@@ -155,9 +155,8 @@ fn silent(next: &NextRestart<'_>) -> Option<String> {
 /// would be asked, and its restart would leave one replica in sync.
 fn briefly_unhealthy(next: &NextRestart<'_>) -> Option<String> {
     let ordinal = next.broker.ordinal;
-    matches!(next.broker.answer, Answer::Reported { healthy: false, .. }).then(|| {
-        format!("broker {ordinal} says that it is not healthy, which may pass in a moment")
-    })
+    matches!(next.broker.answer, Answer::Reported { healthy: false, .. })
+        .then(|| format!("broker {ordinal} reports that it is not healthy, which may be temporary"))
 }
 
 /// One broker at a time is unavailable.
@@ -166,7 +165,7 @@ fn another_not_available(next: &NextRestart<'_>) -> Option<String> {
         .others()
         .filter(|ordinal| !next.observed.is_available(*ordinal));
     let others: Vec<String> = others.map(|ordinal| ordinal.to_string()).collect();
-    (!others.is_empty()).then(|| format!("broker {} is not known to be well", others.join(", ")))
+    (!others.is_empty()).then(|| format!("broker {} is not known to be healthy", others.join(", ")))
 }
 
 /// Unavailable brokers restart one at a time too, as the restart of another may be why they are
@@ -182,7 +181,7 @@ fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
             .is_none_or(Broker::is_restarting)
     };
     let restarting = next.others().find(is_restarting)?;
-    Some(format!("broker {restarting} is on its way"))
+    Some(format!("broker {restarting} is restarting"))
 }
 
 fn partitions_unknown(next: &NextRestart<'_>) -> Option<String> {

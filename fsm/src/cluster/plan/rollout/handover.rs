@@ -27,7 +27,7 @@ pub fn plan(next: &NextRestart<'_>) -> Option<Plan> {
     let leaders = new_leaders(&next.observed.partitions, ordinal, &successors);
     if !leaders.is_empty() {
         let message =
-            format!("partitions that broker {ordinal} leads get other leaders before it restarts");
+            format!("moving partition leadership away from broker {ordinal} before it restarts");
         return Some(Plan::act(
             Step::ElectLeaders { leaders },
             Reason::HandingOver,

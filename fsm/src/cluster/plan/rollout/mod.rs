@@ -84,7 +84,7 @@ fn restart(next: &NextRestart<'_>) -> Plan {
     }
     if order::frees_disk(next.observed, next.pod) {
         let message =
-            format!("broker {ordinal} restarts, which frees the disk of its write-ahead log");
+            format!("broker {ordinal} restarts, which frees the space of its write-ahead log");
         return Plan::act(step, Reason::FreeingDisk, message);
     }
     Plan::act(

@@ -73,8 +73,12 @@ fn voter_not_available(observed: &Observation) -> Option<String> {
     let unavailable =
         voters.filter(|ordinal| Some(*ordinal) != leaving && !observed.is_available(*ordinal));
     let unavailable: Vec<String> = unavailable.map(|ordinal| ordinal.to_string()).collect();
-    (!unavailable.is_empty())
-        .then(|| format!("broker {} is not known to be well", unavailable.join(", ")))
+    (!unavailable.is_empty()).then(|| {
+        format!(
+            "broker {} is not known to be healthy",
+            unavailable.join(", ")
+        )
+    })
 }
 
 /// An available broker leaves after the upgrade. An unavailable one leaves first, as the upgrade
@@ -84,7 +88,7 @@ fn upgrading(observed: &Observation) -> Option<String> {
     let next = NextRestart::of(observed)?.broker.ordinal;
     observed
         .is_available(leaving)
-        .then(|| format!("broker {next} moves to the wanted revision first"))
+        .then(|| format!("broker {next} moves to the desired revision first"))
 }
 
 fn partitions_unknown(observed: &Observation) -> Option<String> {
@@ -94,7 +98,7 @@ fn partitions_unknown(observed: &Observation) -> Option<String> {
         }
         // Nobody knows what a broker that leaves holds. A broker that joins takes nothing away.
         Partitions::Unreplicated if leaving(observed).is_some() => {
-            Some("the brokers do not tell where their partitions are".to_owned())
+            Some("the brokers do not report where their partitions are".to_owned())
         }
         Partitions::Unreplicated | Partitions::Known(_) => None,
     }

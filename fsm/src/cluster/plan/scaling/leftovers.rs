@@ -29,7 +29,7 @@ pub fn plan_leftovers(observed: &Observation, ordinals: Range<u32>) -> Option<Pl
         return Some(Plan::act(
             step,
             Reason::ScalingOut,
-            "the volume of a broker that left is deleted",
+            "deleting the volume of a removed broker",
         ));
     }
     let claims: Vec<(u32, &Claim)> = ordinals
@@ -59,7 +59,7 @@ fn plan_adoption(observed: &Observation, leftovers: &[&Claim]) -> Plan {
     let names = names.join(", ");
     if !observed.adopt_volumes {
         let message = format!(
-            "volume claims {names} are of brokers that left, or nothing proves that they are this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
+            "volume claims {names} belong to removed brokers, or are not marked as this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
         );
         return Plan::needs_person(Reason::StaleVolume, message);
     }

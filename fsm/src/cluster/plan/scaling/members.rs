@@ -19,11 +19,11 @@ pub fn plan_promotion(
     if !membership.is_some_and(|membership| membership.has(ordinal)) {
         return Plan::wait_for_brokers(
             reason,
-            format!("broker {ordinal} learns what the others know"),
+            format!("broker {ordinal} is catching up as a learner"),
         );
     }
     let voters = members.voters.iter().copied().chain([ordinal]).collect();
-    let message = format!("broker {ordinal} has caught up and is given a vote");
+    let message = format!("broker {ordinal} has caught up and becomes a voter");
     Plan::blocked_by(guards, observed)
         .unwrap_or_else(|| Plan::act(Step::ChangeVoters { voters }, reason, message))
 }

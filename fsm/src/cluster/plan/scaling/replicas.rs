@@ -34,7 +34,7 @@ pub fn plan_recorded_moves(
     members: &Members<'_>,
 ) -> Plan {
     let Some(partitions) = observed.known_partitions() else {
-        let message = "replicas are on the move, and where they are is not known";
+        let message = "replicas are moving, and their placement is not known";
         return Plan::wait_for_brokers(Reason::PartitionsUnknown, message);
     };
     let blocked = Plan::blocked_by(guards, &without_moved_partitions(observed, partitions));
@@ -60,14 +60,14 @@ pub fn plan_recorded_moves(
         moving.push(partition);
     }
     let Some(names) = named(&moving) else {
-        let message = "the replicas have moved; the note of it is taken off";
+        let message = "the replicas have moved; clearing the list of moves";
         return Plan::act(
             Step::RecordMoves { moves: Vec::new() },
             Reason::ReplicasMoving,
             message,
         );
     };
-    let message = format!("replicas of {names} are on the move");
+    let message = format!("replicas of {names} are moving");
     if !steps.is_empty() {
         return Plan::act_all(steps, Reason::ReplicasMoving, message);
     }
@@ -164,7 +164,7 @@ pub fn plan_rebalancing(guards: &[Guard<Observation>], observed: &Observation) -
         return Plan::Done;
     }
     let message = format!(
-        "{} replicas are to move to brokers that hold fewer",
+        "{} replicas will move to brokers that hold fewer",
         moves.len()
     );
     Plan::blocked_by(guards, observed)
@@ -242,7 +242,7 @@ pub fn plan_drain(
     }
     if !moves.is_empty() {
         let message = format!(
-            "{} replicas are to move away from broker {ordinal}",
+            "{} replicas will move away from broker {ordinal}",
             moves.len()
         );
         return Plan::act(Step::RecordMoves { moves }, Reason::ReplicasMoving, message);
@@ -254,7 +254,7 @@ pub fn plan_drain(
     }
     let names = named(&without_place).unwrap_or_default();
     let message = format!(
-        "{names} of broker {ordinal} have a replica on each of the {} brokers that are to stay: set replicas to more, or give the topics fewer replicas",
+        "{names} of broker {ordinal} have a replica on each of the {} remaining brokers: raise replicas, or give the topics fewer replicas",
         observed.replicas
     );
     Plan::needs_person(Reason::ScaleRefused, message)

@@ -53,14 +53,14 @@ pub fn plan_in_with(
         return Plan::act(
             step,
             Reason::ScalingIn,
-            "the volume of a broker that left is deleted",
+            "deleting the volume of a removed broker",
         );
     }
     let Some(ordinal) = leaving(observed) else {
         return Plan::Done;
     };
     if !observed.moves.is_empty() {
-        return Plan::wait_for_brokers(Reason::ReplicasMoving, "replicas are on the move");
+        return Plan::wait_for_brokers(Reason::ReplicasMoving, "replicas are moving");
     }
     if let Some(blocked) = Plan::blocked_by(guards, observed) {
         return blocked;
@@ -68,7 +68,7 @@ pub fn plan_in_with(
     let Some(partitions) = observed.known_partitions() else {
         return Plan::wait_for_brokers(
             Reason::PartitionsUnknown,
-            "what the brokers hold is not known",
+            "the placement of replicas is not known",
         );
     };
     let claim = observed.claim(ordinal);
@@ -110,8 +110,7 @@ fn plan_in_unformed(observed: &Observation, set: &StatefulSet) -> Plan {
     if !observed.capabilities.clustering || is_unformed {
         return plan_replicas(set, observed.replicas, Reason::ScalingIn);
     }
-    let message =
-        "brokers are not wanted any more, and whether they are members of a cluster is not known";
+    let message = "brokers must be removed, but their cluster membership is not known";
     Plan::wait_for_brokers(Reason::ScalingIn, message)
 }
 
@@ -131,7 +130,7 @@ fn plan_second_look(
         .empty_since
         .and_then(|since| now.signed_duration_since(since).to_std().ok());
     let Some(empty_for) = empty_for else {
-        let message = format!("broker {ordinal} is empty; that is being noted");
+        let message = format!("recording that broker {ordinal} is empty");
         return Some(plan_empty_record(
             claim,
             Some(now),
@@ -143,6 +142,6 @@ fn plan_second_look(
     let remaining = EMPTY_FOR
         .checked_sub(empty_for)
         .filter(|remaining| is_member && !remaining.is_zero())?;
-    let message = format!("broker {ordinal} is empty and is looked at once more before it leaves");
+    let message = format!("broker {ordinal} is empty and is checked once more before it leaves");
     Some(Plan::wait(Reason::ScalingIn, message, Some(remaining)))
 }

@@ -38,7 +38,7 @@ pub fn plan_out_with(guards: &[Guard<Observation>], observed: &Observation) -> P
         return Plan::Done;
     };
     if let Some(claim) = wrongly_recorded_as_empty(observed, &members) {
-        let message = format!("{} stays and is to be filled again", claim.name);
+        let message = format!("{} stays and will receive replicas again", claim.name);
         return plan_empty_record(claim, None, Reason::ScalingOut, message);
     }
     if !observed.moves.is_empty() {
@@ -111,7 +111,7 @@ fn plan_joining(
     ordinal: u32,
 ) -> Plan {
     let Some(membership) = observed.broker(ordinal).and_then(Broker::membership) else {
-        let message = format!("broker {ordinal} is to join and has not answered yet");
+        let message = format!("broker {ordinal} is joining and has not answered yet");
         return Plan::wait_for_brokers(Reason::ScalingOut, message);
     };
     if members.learners.contains(&ordinal) {
@@ -130,11 +130,11 @@ fn plan_joining(
             claim,
             None,
             Reason::ScalingOut,
-            format!("{} is to be filled", claim.name),
+            format!("{} will receive replicas", claim.name),
         );
     }
     let message = format!(
-        "broker {ordinal} answers and is brought into the cluster of {}",
+        "broker {ordinal} answers and is joining the cluster of {}",
         members.voters.len()
     );
     Plan::blocked_by(guards, observed)
@@ -155,7 +155,7 @@ fn plan_return(
             .unwrap_or_else(|| plan_replicas(set, ordinal, Reason::ScalingOut));
     }
     let message = format!(
-        "broker {ordinal} has the volume of a broker that left; delete its claim, or adopt it with the annotation rivven.io/adopt-volumes: \"true\""
+        "broker {ordinal} has the volume of a removed broker; delete its claim, or adopt it with the annotation rivven.io/adopt-volumes: \"true\""
     );
     Plan::needs_person(Reason::StaleVolume, message)
 }

@@ -16,7 +16,7 @@ pub fn plan_replicas(set: &StatefulSet, replicas: u32, reason: Reason) -> Plan {
         step,
         reason,
         format!(
-            "the StatefulSet goes from {} to {replicas} brokers",
+            "scaling the StatefulSet from {} to {replicas} brokers",
             set.replicas
         ),
     )

@@ -71,7 +71,7 @@ fn failure(claim: &Claim, observed: &Observation) -> Option<Cause> {
         Resize::Failed { why } => format!("{}: {why}", claim.name),
         // The volume may still grow, which does no harm to a running broker of this version.
         Resize::Failing { why } if observed.capabilities.online_growth_when_full => {
-            format!("{}: {why}; the storage tries again", claim.name)
+            format!("{}: {why}; the storage driver retries", claim.name)
         }
         _ => return None,
     };

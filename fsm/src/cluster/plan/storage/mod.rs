@@ -79,7 +79,7 @@ impl Expansion<'_> {
 fn record_size(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
     let steps = auto_expand::record(observed, auto_expand::recorded_size(observed));
     let message = format!(
-        "noting on every volume claim that volumes have {}",
+        "recording the size {} on every volume claim",
         quantity(observed.storage_bytes)
     );
     (!steps.is_empty()).then(|| Plan::act_all(steps, Reason::VolumesGrowing, message))
@@ -194,7 +194,7 @@ fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
         .filter(|_| expansion.offline)
     {
         let message =
-            format!("{why}; the storage tries again, and the brokers start when it is done");
+            format!("{why}; the storage driver retries, and the brokers start when it is done");
         return Some(Plan::wait(Reason::VolumeResizeFailed, message, None));
     }
     let names = names(expansion.too_small.iter().copied());

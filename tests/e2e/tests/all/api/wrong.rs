@@ -173,7 +173,7 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         (
             "auth",
             json!({ "enabled": true, "mechanism": "token", "tokenSecretName": "x" }),
-            ByOperator("no request that carries a token"),
+            ByOperator("cannot carry a token"),
         ),
         (
             "auth",
@@ -206,7 +206,7 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         (
             "inheritedMetadata",
             json!({ "labels": { "app.kubernetes.io/instance": "b" } }),
-            ByServer("inheritedMetadata.labels must not have what the operator selects by"),
+            ByServer("inheritedMetadata.labels must not contain the operator's selector labels"),
         ),
         (
             "inheritedMetadata",
@@ -549,7 +549,7 @@ fn wrong_connects() -> Vec<(&'static str, Value, Stopped)> {
         (
             "sources",
             json!([source(json!({ "postgresCdc": {} }))]),
-            ByServer("postgresCdc goes with connector postgres-cdc"),
+            ByServer("postgresCdc requires connector postgres-cdc"),
         ),
         (
             "sources",
@@ -601,7 +601,7 @@ fn wrong_connects() -> Vec<(&'static str, Value, Stopped)> {
         (
             "sinks",
             json!([sink(json!({ "s3": { "bucket": "abc" } }))]),
-            ByServer("s3 goes with connector s3"),
+            ByServer("s3 requires connector s3"),
         ),
         (
             "sinks",
@@ -633,10 +633,10 @@ fn wrong_backups() -> Vec<(&'static str, Value, Stopped)> {
         (
             "schedule",
             json!("every night"),
-            ByOperator("no cron expression"),
+            ByOperator("not a cron expression"),
         ),
         ("schedule", json!("0 0 3 * * *"), ByOperator("five fields")),
-        ("schedule", json!("0 3 31 2 *"), ByOperator("never comes")),
+        ("schedule", json!("0 3 31 2 *"), ByOperator("never fires")),
         ("timeZone", json!("Berlin"), ByOperator("Europe/Berlin")),
         ("timeZone", json!(""), ByServer("spec.timeZone")),
         ("destination.url", json!("ftp://archive/x"), ByServer(form)),
@@ -655,12 +655,12 @@ fn wrong_backups() -> Vec<(&'static str, Value, Stopped)> {
         (
             "destination.url",
             json!("file:///x"),
-            ByServer("goes with file:///PATH"),
+            ByServer("is required with file:///PATH"),
         ),
         (
             "destination.claimName",
             json!("c"),
-            ByServer("goes with file:///PATH"),
+            ByServer("is required with file:///PATH"),
         ),
         (
             "retention.keepLast",

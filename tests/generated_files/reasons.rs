@@ -1,0 +1,112 @@
+//! The reference of reasons, grouped by subject.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt::Write;
+
+use rivven_fsm::Reason;
+
+use crate::reference::{NOTE, with_links};
+
+/// Each subject with its reasons. Every reason must be listed exactly once.
+const SUBJECTS: &[(&str, &str)] = &[
+    (
+        "General",
+        "Accepted Applying AsWanted Deleting Paused ReconcilePanicked StepFailed Stopped \
+         Unreadable WaitingForDeletion",
+    ),
+    (
+        "Spec and prerequisites",
+        "ClusterNotFound ClusterNotReady ClusterStopped ClusterTerminating InvalidSpec Malformed \
+         NameCollision NameTooLong NamespaceNotAllowed NoServiceMonitors NotAllowedByInstallation \
+         NotSupportedByOperator PrerequisiteMissing",
+    ),
+    (
+        "Brokers and pods",
+        "BrokerExited BrokerNotReady BrokerNotStopped BrokerRefused BrokerSilent \
+         BrokerUnreachable BrokersStarting ConnectionLimitReached ContainerConfigError CrashLoop \
+         ImagePullFailed OutOfMemory PodCannotStart PodFailed PodRefused Unschedulable",
+    ),
+    (
+        "Restarts and upgrades",
+        "AnotherBrokerDown BrokerNotBack BrokerRestarting BrokerSettling CheckingImage \
+         DowngradeRefused EvictionHeld FreeingDisk HandingOver ImageCheckFailed NoOtherCopy \
+         OutsideMaintenanceWindow PodsOutdated ResizeDeferred ResizingPod RevisionOutdated \
+         RevisionUnknown RolloutHalted VersionSkipRefused",
+    ),
+    (
+        "Volumes",
+        "QuotaExceeded ReplacingStatefulSet StaleVolume StoppedToGrow StorageClassChangeRefused \
+         StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
+         VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
+         WritesRefused",
+    ),
+    (
+        "Lost records",
+        "RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing VolumeLost",
+    ),
+    (
+        "Backups and restores",
+        "ArchiveOnBrokerVolume ArchiveOwnedByAnotherCluster BackupBehind BackupFailed \
+         BackupIncomplete BackupOverdue BackupRunning BackupSuspended PruningFailed \
+         RestoreAbandoned RestoreFailed Restoring",
+    ),
+    (
+        "Topics",
+        "AdoptionNotAllowed BrokerCannotReplicate ConfigAltering NotEnoughBrokers OldRecords \
+         PartitionShrinkRefused PartitionsGrowing ReplicationChangeRefused TopicConflict \
+         TopicCreating TopicDeleted TopicExists TopicKept",
+    ),
+    (
+        "Retention",
+        "ExpiryFailed NothingExpires RestoredRecordsKept RetentionShortened SegmentsTooLarge",
+    ),
+    (
+        "Connectors",
+        "ConnectorFailing ConnectorMoving ConnectorRefused ConnectorsUnknown CredentialsInSpec \
+         ReplicationSlotKept SinkLosesRecords TopicMissing WorkerExited WorkerNotReady \
+         WorkersChanging WorkersStarting",
+    ),
+    (
+        "TLS and access",
+        "AclsNotWritten AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
+         CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
+         EnforcementUnknown ExternalAddressPending LoginRefused NotSupportedByBroker \
+         OpenToAllNamespaces OpenToOutside TlsSwitchRefused TokenRefused TooManyAcls",
+    ),
+    (
+        "Clustering and scaling",
+        "BrokerCannotCluster Forming LastReplica MembershipDiffers MembershipLost NoLeader \
+         PartitionOffline PartitionsUnknown ReplicaOutOfSync ReplicasMoving ScaleRefused \
+         ScalingIn ScalingOut",
+    ),
+];
+
+/// Every reason with its meaning and remedy.
+pub fn page() -> Result<String, Box<dyn Error>> {
+    let mut text = format!(
+        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../gitops.md) report a failure.\n"
+    );
+    let mut unlisted: BTreeMap<_, _> = Reason::ALL
+        .iter()
+        .map(|reason| (reason.as_str(), reason))
+        .collect();
+    for (subject, codes) in SUBJECTS {
+        write!(
+            text,
+            "\n## {subject}\n\n| Reason | Meaning | What to do | Needs manual action |\n|---|---|---|---|\n"
+        )?;
+        for code in codes.split(' ') {
+            let reason = unlisted
+                .remove(code)
+                .ok_or_else(|| format!("{code} is not a reason, or is listed twice"))?;
+            let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
+            let manual = if reason.needs_person() { "yes" } else { "" };
+            writeln!(text, "| `{code}` | {meaning} | {remedy} | {manual} |")?;
+        }
+    }
+    if !unlisted.is_empty() {
+        return Err(format!("add {:?} to SUBJECTS in {}", unlisted.keys(), file!()).into());
+    }
+    Ok(text)
+}

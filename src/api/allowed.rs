@@ -171,6 +171,10 @@ impl Allowed {
         refused
     }
 
+    pub(crate) fn has_image(&self, image: &str, version: &str) -> bool {
+        matches(&self.images, &reference(image, version))
+    }
+
     pub(crate) fn refused_priority(&self, class: Option<&str>) -> Option<String> {
         let class =
             class.filter(|class| !class.is_empty() && !matches(&self.priority_classes, class))?;

@@ -22,6 +22,7 @@ mod clients;
 mod connect;
 mod continuous;
 mod daily;
+mod default_image;
 mod external;
 mod extreme_values;
 mod faults;

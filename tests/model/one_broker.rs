@@ -16,7 +16,7 @@ use crate::support::{
 
 pub const CLUSTERS: &str = "rivvenclusters.rivven.io";
 const FULL: &str = "WAL write failed: No space left on device (os error 28)";
-const TYPO: &str = "ghcr.io/hupe1980/rivven:0.0.23";
+const TYPO: &str = "ghcr.io/hupe1980/rivvend:0.0.23";
 
 fn manifest() -> Value {
     cluster(

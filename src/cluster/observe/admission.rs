@@ -86,7 +86,7 @@ pub(super) fn choose(
             }
             accepted
         }),
-        not_allowed: allowed.refused_of_cluster(spec),
+        not_allowed: allowed.refused_of_cluster(&requested.spec),
         prerequisites: references.prerequisites(spec, &certificate),
         certificate_problem: certificate.problem.clone(),
         certificate_divides: certificate.trust_error.clone(),

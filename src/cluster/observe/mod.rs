@@ -21,6 +21,7 @@ mod brokers;
 pub(crate) mod canary;
 mod certificate;
 pub(crate) mod conditions;
+mod default_image;
 mod dependents;
 mod desired;
 mod external;

@@ -8,9 +8,9 @@ use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::{Value, json};
 
-use super::certificate;
 use super::history::{History, Revision};
 use super::live::cached_object;
+use super::{certificate, default_image};
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::cluster::{moves, render};
@@ -73,6 +73,20 @@ pub(super) async fn read_stored<'a>(
     );
     let recorded = cluster.annotations().get(names::MOVES);
     let mut requested = history.requested(cluster);
+    let is_first_pod =
+        history.proven.is_none() && is_first_pod(&observer.caches, cluster).unwrap_or(false);
+    // Without its record, the image that a StatefulSet has pulled is unknown.
+    if own.is_none() || history.accepted.is_some() {
+        let first_pod = broker_pod(&observer.caches, key, 0)
+            .filter(|_| is_first_pod)
+            .map(|pod| pod::facts(&pod));
+        default_image::resolve(
+            &mut requested.spec,
+            &history,
+            first_pod.as_ref(),
+            &observer.settings.allowed,
+        );
+    }
     let mut unsupported = if history.accepted.is_none() {
         restore_unsupported(&observer.reader, &observer.settings, &cluster.spec)
     } else {
@@ -106,8 +120,7 @@ pub(super) async fn read_stored<'a>(
         requested,
         rebuild,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
-        is_first_pod: history.proven.is_none()
-            && is_first_pod(&observer.caches, cluster).unwrap_or(false),
+        is_first_pod,
         unsupported,
         history,
         live_material: certificate::in_use(own, map.as_ref()),

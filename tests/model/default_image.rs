@@ -1,0 +1,54 @@
+//! Which image a cluster gets if its spec names none.
+
+use rivven_operator::api::Allowed;
+use rivven_sim::Behaviour;
+use serde_json::{Value, json};
+
+use crate::one_broker::{reports, restart_operator, running};
+use crate::support::{World, cluster, pods, ready};
+
+const UNPUBLISHED: &str = "ghcr.io/hupe1980/rivven:0.0.22";
+const PUBLISHED: &str = "ghcr.io/hupe1980/rivvend:0.0.22";
+
+fn image(world: &World) -> Value {
+    world.sim.list("pods")[0]["spec"]["containers"][0]["image"].clone()
+}
+
+/// An operator that does not allow the published image uses the other, as earlier releases did.
+fn create_with_unpublished_image(world: &mut World) {
+    world.allowed.images = vec![UNPUBLISHED.to_owned()];
+    world.start(|_| {});
+    world.allowed = Allowed::default();
+    world
+        .sim
+        .apply(cluster(&json!({ "replicas": 1, "version": "0.0.22" })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_gets_the_published_image() {
+    assert_eq!(image(&running().await), PUBLISHED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_keeps_an_image_that_was_pulled() {
+    let mut world: World = World::new(1);
+    create_with_unpublished_image(&mut world);
+    ready(&world, 1).await.unwrap();
+    let before = pods(&world);
+    restart_operator(&mut world).await;
+    reports(&world, "AsWanted").await;
+    assert_eq!((image(&world), pods(&world)), (json!(UNPUBLISHED), before));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_could_never_pull_its_image_starts() {
+    let mut world: World = World::new(1);
+    world
+        .sim
+        .behave_image(UNPUBLISHED, Behaviour::ImagePullFails);
+    create_with_unpublished_image(&mut world);
+    reports(&world, "ImagePullFailed").await;
+    restart_operator(&mut world).await;
+    reports(&world, "AsWanted").await;
+    assert_eq!(image(&world), PUBLISHED);
+}

@@ -15,3 +15,48 @@ keywords:
 maintainers:
   - name: hupe1980
     url: https://github.com/hupe1980
+
+annotations:
+  artifacthub.io/category: streaming-messaging
+  artifacthub.io/license: Apache-2.0
+  artifacthub.io/links: |
+    - name: Documentation
+      url: https://github.com/hupe1980/rivven-operator#documentation
+    - name: support
+      url: https://github.com/hupe1980/rivven-operator/issues
+  artifacthub.io/operator: "true"
+  artifacthub.io/operatorCapabilities: Full Lifecycle
+  artifacthub.io/crds: |
+    - kind: RivvenCluster
+      version: v1alpha1
+      name: rivvenclusters.rivven.io
+      displayName: Cluster
+      description: Brokers and their volumes.
+    - kind: RivvenTopic
+      version: v1alpha1
+      name: rivventopics.rivven.io
+      displayName: Topic
+      description: A topic of a cluster.
+    - kind: RivvenConnect
+      version: v1alpha1
+      name: rivvenconnects.rivven.io
+      displayName: Connect
+      description: Sources and sinks, and the workers that run them.
+    - kind: RivvenBackup
+      version: v1alpha1
+      name: rivvenbackups.rivven.io
+      displayName: Backup
+      description: Backups of a cluster's records.
+    - kind: RivvenRestore
+      version: v1alpha1
+      name: rivvenrestores.rivven.io
+      displayName: Restore
+      description: A restore of records into a running cluster.
+  artifacthub.io/crdsExamples: |
+    - apiVersion: rivven.io/v1alpha1
+      kind: RivvenCluster
+      metadata:
+        name: quickstart
+      spec:
+        replicas: 1
+        version: "0.0.22"

@@ -14,3 +14,12 @@ keywords:
 maintainers:
   - name: hupe1980
     url: https://github.com/hupe1980
+
+annotations:
+  artifacthub.io/category: streaming-messaging
+  artifacthub.io/license: Apache-2.0
+  artifacthub.io/links: |
+    - name: Documentation
+      url: https://github.com/hupe1980/rivven-operator#documentation
+    - name: support
+      url: https://github.com/hupe1980/rivven-operator/issues

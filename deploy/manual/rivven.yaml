@@ -62,7 +62,7 @@ spec:
               value: 0.0.0.0:9090
             - name: RIVVEN_DATA_DIR
               value: /data
-            # Release 0.0.22 has no way to create a user: without this nobody could do anything. Fence it by a NetworkPolicy.
+            # Release 0.0.22 has no way to create a user: without this nobody could do anything. The NetworkPolicy below limits who connects.
             - name: RIVVEN_NO_REQUIRE_AUTH
               value: "true"
             - name: NO_COLOR
@@ -154,3 +154,23 @@ spec:
   ports:
     - name: client
       port: 9292
+---
+# The broker has no authentication, so only pods of its own namespace may connect, and only to the client port.
+# Add a namespaceSelector for clients in other namespaces, and a rule with port 9090 for Prometheus.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: rivven
+  namespace: rivven
+  labels:
+    app.kubernetes.io/name: rivven
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: rivven
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {}
+      ports:
+        - port: 9292

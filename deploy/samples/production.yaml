@@ -6,7 +6,8 @@ metadata:
   namespace: default
 spec:
   replicas: 1
-  # Where Rivven publishes its releases.
+  # To pin the image, write it as ghcr.io/hupe1980/rivvend:0.0.22@DIGEST. This prints the digest:
+  # skopeo inspect --format '{{.Digest}}' docker://ghcr.io/hupe1980/rivvend:0.0.22
   image: ghcr.io/hupe1980/rivvend
   version: "0.0.22"
   storage:

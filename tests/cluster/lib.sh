@@ -1,5 +1,6 @@
 # Sourced by the other scripts. The caller (`cargo xtask`) gives the environment:
-#   RIVVEN_BIN      where the Kubernetes binaries are
+#   RIVVEN_BIN      where etcd, kubectl and the other tools are
+#   RIVVEN_KUBERNETES  where the servers of the selected Kubernetes release are
 #   RIVVEN_CLUSTER  name of the cluster: its network namespace is rivven-NAME
 #   RIVVEN_STATE    where the cluster keeps its state
 #   RIVVEN_SUBNET   the first three octets of its link to this machine

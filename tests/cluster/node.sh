@@ -52,6 +52,7 @@ kind: KubeletConfiguration
 port: $port
 healthzPort: $((port - 2))
 failSwapOn: false
+failCgroupV1: false
 cgroupDriver: cgroupfs
 cgroupRoot: /$group
 clusterDNS: [$NODE_IP]
@@ -78,6 +79,6 @@ echo 8192 2>/dev/null >"/sys/fs/cgroup/cpu/$group/cpu.shares" || echo 800 >"/sys
 if [ -f /sys/fs/cgroup/cpuset/cpuset.cpus ]; then # cgroup v1: a new cpuset has no processors until it is given some
   for file in cpuset.cpus cpuset.mems; do cat "/sys/fs/cgroup/cpuset/$file" >"/sys/fs/cgroup/cpuset/$group/$file"; done
 fi
-start "kubelet-$number" "$BIN/kubelet" --config="$home/kubelet.yaml" --kubeconfig="$home/kubelet.conf" --root-dir="$home/kubelet" \
+start "kubelet-$number" "$RIVVEN_KUBERNETES/kubelet" --config="$home/kubelet.yaml" --kubeconfig="$home/kubelet.conf" --root-dir="$home/kubelet" \
   --cert-dir="$home/certs" --hostname-override="$node" --node-ip="$NODE_IP"
 await "a Ready node" node_ready

@@ -32,7 +32,7 @@ export GOGC=400
 # time and answers nobody meanwhile, which takes seconds where objects are large.
 start etcd "$BIN/etcd" --data-dir "$STATE/etcd" --unsafe-no-fsync --listen-client-urls http://127.0.0.1:2379 \
   --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 --experimental-compaction-batch-limit=20
-start kube-apiserver "$BIN/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=10.96.0.0/16 \
+start kube-apiserver "$RIVVEN_KUBERNETES/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=10.96.0.0/16 \
   --secure-port=6443 --advertise-address="$NODE_IP" --tls-cert-file="$STATE/pki/apiserver.crt" --tls-private-key-file=apiserver.key \
   --client-ca-file=ca.crt --authorization-mode=Node,RBAC --allow-privileged=true \
   --service-account-issuer=https://kubernetes.default.svc --service-account-key-file=sa.pub --service-account-signing-key-file=sa.key \
@@ -40,10 +40,10 @@ start kube-apiserver "$BIN/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 
   --kubelet-certificate-authority=ca.crt --kubelet-preferred-address-types=InternalIP \
   --audit-policy-file="$STATE/audit/policy.yaml" --audit-log-path="$STATE/audit/audit.log" --audit-log-mode=batch \
   --audit-log-batch-max-wait=1s --audit-log-maxsize=100000
-start kube-controller-manager "$BIN/kube-controller-manager" --kubeconfig="$STATE/pki/kcm.conf" --use-service-account-credentials \
+start kube-controller-manager "$RIVVEN_KUBERNETES/kube-controller-manager" --kubeconfig="$STATE/pki/kcm.conf" --use-service-account-credentials \
   --service-account-private-key-file=sa.key --root-ca-file=ca.crt --cluster-signing-cert-file=ca.crt --cluster-signing-key-file=ca.key \
   --leader-elect=false
-start kube-scheduler "$BIN/kube-scheduler" --kubeconfig="$STATE/pki/scheduler.conf" --leader-elect=false
+start kube-scheduler "$RIVVEN_KUBERNETES/kube-scheduler" --kubeconfig="$STATE/pki/scheduler.conf" --leader-elect=false
 await "the API server" admin get --raw /readyz
 await "service accounts" admin get serviceaccount default
 
@@ -54,7 +54,7 @@ cat >"$STATE/cni/10-bridge.conflist" <<Y
  {"type":"portmap","capabilities":{"portMappings":true}}]}
 Y
 "$here/node.sh" 1
-start kube-proxy "$BIN/kube-proxy" --kubeconfig="$STATE/pki/proxy.conf" --hostname-override=node-1 --proxy-mode=iptables \
+start kube-proxy "$RIVVEN_KUBERNETES/kube-proxy" --kubeconfig="$STATE/pki/proxy.conf" --hostname-override=node-1 --proxy-mode=iptables \
   --cluster-cidr=10.244.0.0/16 --conntrack-max-per-core=0
 cat >"$STATE/Corefile" <<Y
 .:53 {

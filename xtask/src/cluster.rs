@@ -9,6 +9,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
+use crate::kubernetes::Release;
 use crate::shell::{Run, both, program, step};
 use crate::{certificates, checkout, images, paths, tools};
 
@@ -46,9 +47,10 @@ impl Cluster {
     }
 
     /// What the scripts of `tests/cluster` are told about this cluster.
-    pub(crate) fn variables(self) -> Result<[(&'static str, OsString); 4]> {
+    pub(crate) fn variables(self) -> Result<[(&'static str, OsString); 5]> {
         Ok([
             ("RIVVEN_BIN", paths::cache()?.join("bin").into()),
+            ("RIVVEN_KUBERNETES", Release::selected().folder()?.into()),
             ("RIVVEN_STATE", self.state().into()),
             ("RIVVEN_CLUSTER", self.name().into()),
             ("RIVVEN_SUBNET", self.subnet().into()),
@@ -81,7 +83,8 @@ impl Cluster {
     }
 
     pub(crate) fn is_up(self) -> bool {
-        self.stamp().exists()
+        fs::read_to_string(self.stamp())
+            .is_ok_and(|version| version == Release::selected().version())
             && self
                 .kubectl()
                 .args(["get", "--raw", "/readyz", "--request-timeout=3s"])
@@ -94,7 +97,11 @@ impl Cluster {
             tools::cert_manager()?;
         }
         step(
-            &format!("starting Kubernetes as cluster {}", self.name()),
+            &format!(
+                "starting Kubernetes {} as cluster {}",
+                Release::selected().version(),
+                self.name()
+            ),
             || {
                 self.script("down.sh")?.quiet()?;
                 self.script("up.sh")?.quiet()?;
@@ -102,7 +109,7 @@ impl Cluster {
                     self.script("cert-manager.sh")?.quiet()?;
                 }
                 self.start_volumes()?;
-                fs::write(self.stamp(), "")?;
+                fs::write(self.stamp(), Release::selected().version())?;
                 Ok(())
             },
         )
@@ -131,9 +138,7 @@ impl Cluster {
         } else {
             self.start()?;
         }
-        images::broker()
-            .iter()
-            .try_for_each(|image| self.load(image, &[(&broker, "/app")]))?;
+        self.load(&images::broker(), &[(&broker, "/app")])?;
         self.load_operator(&checkout::built("rivven-operator")?)
     }
 
@@ -160,6 +165,22 @@ impl Cluster {
                 (&self.ca_bundle()?, certificates::FILE),
             ],
         )
+    }
+
+    pub(crate) fn load_released_worker(self) -> Result<()> {
+        let worker = tools::connect()?;
+        images::connect()
+            .iter()
+            .try_for_each(|image| self.load(image, &[(&worker, "/app")]))
+    }
+
+    /// The shell command that makes `kubectl` and `helm` use this cluster.
+    pub(crate) fn exports(self) -> Result<String> {
+        Ok(format!(
+            "export KUBECONFIG='{}' PATH='{}':\"$PATH\"",
+            self.kubeconfig().display(),
+            paths::bin()?.display()
+        ))
     }
 
     /// Loads the worker's image, and installs what `tests/cluster/lake.sh` runs.

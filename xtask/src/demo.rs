@@ -1,7 +1,5 @@
-//! The main job, on a bare machine: a Kubernetes, the operator from its chart, a cluster with a
-//! topic, a record written and read back, and its volume lost and rebuilt; then
-//! three brokers that are one cluster, and a producer
-//! that goes on while one is killed. All stays up.
+//! The main job, on a bare machine: a Kubernetes, the operator from its chart, and the README's
+//! quick start; then three brokers, and a producer that goes on while one is killed. All stays up.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -9,18 +7,18 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::shell::{in_the_background, program, step};
-use crate::{checkout, images, paths, tools};
+use crate::{checkout, images, paths, quick_start, tools};
 
 const CLUSTER: Cluster = Cluster::Demo;
 const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 /// Three brokers, which no release can be: these are the test broker.
 const CLUSTERED: &str = "tests/cluster/clustered.yaml";
 const PIPELINE: &str = "deploy/samples/pipeline.yaml";
-const BACKUP: &str = "deploy/samples/backup.yaml";
+
 const PRODUCER: &str = "tests/cluster/producer.yaml";
 const KILLED: &str = "rivven-clustered-1";
 
@@ -38,7 +36,13 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     install().inspect_err(|_| diagnose())?;
     let watches = [watch("rivvenclusters")?, watch("rivventopics")?];
     let done = one_broker(began)
-        .and_then(|()| if with_pipeline { Ok(()) } else { lost_volume() })
+        .and_then(|()| {
+            if with_pipeline {
+                Ok(())
+            } else {
+                flow_and_loss()
+            }
+        })
         .and_then(|()| {
             built
                 .join()
@@ -57,10 +61,10 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
         let _ = watch.kill().and_then(|()| watch.wait());
     }
     done?;
-    let kubeconfig = CLUSTER.kubeconfig();
+
     println!(
-        "\nThe cluster stays up.\n\n  export KUBECONFIG={}\n  kubectl get rivven -A\n  kubectl describe rivvencluster quickstart\n  kubectl get rivvenclusters -w\n\nTo remove it:\n\n  cargo xtask down\n",
-        kubeconfig.display()
+        "\nThe cluster stays up.\n\n  {}\n  kubectl get rivven -A\n  kubectl describe rivvencluster quickstart\n  kubectl get rivvenclusters -w\n\nTo remove it:\n\n  cargo xtask down\n",
+        CLUSTER.exports()?
     );
     Ok(())
 }
@@ -97,7 +101,7 @@ fn install() -> Result<()> {
 fn one_broker(began: Instant) -> Result<()> {
     println!("==> applying {SAMPLE}; this is what kubectl get -w shows:");
     apply(SAMPLE, ["rivvencluster/quickstart", "rivventopic/orders"])?;
-    exchange(&["--text", "hello"])?;
+    exchange()?;
     let passed = began.elapsed().as_secs();
     println!(
         "    {} min {} s after the start of the demo",
@@ -107,68 +111,11 @@ fn one_broker(began: Instant) -> Result<()> {
     Ok(())
 }
 
-/// The broker's pod, claim and volume are deleted, and its records come back from the backup.
-fn lost_volume() -> Result<()> {
-    const NAME: &str = "rivvencluster/quickstart";
-    let kubectl = |args: &[&str]| CLUSTER.kubectl().args(args);
-    let patch = |object, spec: Value| {
-        kubectl(&[
-            "patch",
-            object,
-            "--type=merge",
-            "-p",
-            &json!({ "spec": spec }).to_string(),
-        ])
-        .quiet()
-    };
-    println!("==> applying {BACKUP}, with continuous and storage.rebuild");
-    apply(BACKUP, ["rivvenbackup/quickstart"])?;
-    patch(
-        "rivvenbackup/quickstart",
-        json!({ "continuous": { "intervalSeconds": 1 } }),
-    )?;
-    let rebuild =
-        json!({ "backupRef": { "name": "quickstart" }, "mode": "Automatic", "delaySeconds": 5 });
-    patch(NAME, json!({ "storage": { "rebuild": rebuild } }))?;
-    let template = [
-        "get",
-        "statefulset/rivven-quickstart",
-        "-o=jsonpath={..volumeName}",
-    ];
-    until("storage.rebuild in force", || {
-        kubectl(&template).read().is_ok_and(|name| !name.is_empty())
-    })?;
-    wait(NAME, "{.status.reason}=AsWanted")?;
-    kubectl(&[
-        "rollout",
-        "status",
-        "deployment/rivven-backup-quickstart",
-        "--timeout=180s",
-    ])
-    .quiet()?;
-    exchange(&["--text", "written after the first backup"])?;
-
-    println!("==> deleting the broker's pod, claim and volume");
-    let claim = "pvc/data-rivven-quickstart-0";
-    let volume = kubectl(&["get", claim, "-o=jsonpath=pv/{.spec.volumeName}"]).read()?;
-    // Two intervals of the backup. A record of the last interval would be lost.
-    std::thread::sleep(Duration::from_secs(2));
-    kubectl(&["delete", claim, &volume, "pod/rivven-quickstart-0"]).quiet()?;
-    wait(NAME, "{.status.reason}=AsWanted")?;
-    let lost = r#"-o=jsonpath={.status.conditions[?(@.type=="RecordsLost")].message}"#;
-    println!("==> RecordsLost: {}", kubectl(&["get", NAME, lost]).read()?);
-    exchange(&["--read"])
-}
-
-fn until(what: &str, holds: impl Fn() -> bool) -> Result<()> {
-    let began = Instant::now();
-    while !holds() {
-        if began.elapsed() > Duration::from_mins(3) {
-            bail!("timed out waiting for {what}");
-        }
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    Ok(())
+/// Records flow from a source to a sink, and a lost volume is rebuilt.
+fn flow_and_loss() -> Result<()> {
+    CLUSTER.load_released_worker()?;
+    quick_start::FLOW.run(CLUSTER)?;
+    quick_start::LOSS.run(CLUSTER)
 }
 
 /// Three brokers that are one cluster, and what a producer notices of a broker that is killed.
@@ -323,8 +270,8 @@ fn watch(kind: &str) -> Result<Child> {
     Ok(child)
 }
 
-/// Writes or reads records of the topic `orders`: the operator's program is a client too.
-fn exchange(args: &[&str]) -> Result<()> {
+/// Writes a record and reads it back: the operator's program is a client too.
+fn exchange() -> Result<()> {
     let exchange = CLUSTER.kubectl().args([
         "--namespace",
         "rivven-system",
@@ -341,8 +288,7 @@ fn exchange(args: &[&str]) -> Result<()> {
     println!(
         "==> {}",
         exchange
-            .args(["--topic", "orders"])
-            .args(args)
+            .args(["--topic", "orders", "--text", "hello"])
             .read()?
             .trim()
     );

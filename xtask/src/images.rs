@@ -5,10 +5,9 @@ use crate::tools;
 /// The user of every image, as the released images have it.
 pub(crate) const USER: &str = "65532:65532";
 
-/// The released broker's image, by the name that a cluster takes if its spec says nothing, and by
-/// the one that it is published under.
-pub(crate) fn broker() -> [String; 2] {
-    ["rivven", "rivvend"].map(|name| format!("ghcr.io/hupe1980/{name}:{}", tools::BROKER))
+/// The released broker's image.
+pub(crate) fn broker() -> String {
+    format!("ghcr.io/hupe1980/rivvend:{}", tools::BROKER)
 }
 
 /// The test broker's image, of this checkout. Its tag is the version it reports.
@@ -17,8 +16,9 @@ pub(crate) fn test_broker() -> String {
 }
 
 /// The released worker's image, built without what no test reaches.
-pub(crate) fn connect() -> String {
-    format!("localhost/rivven-connect:{}", tools::BROKER)
+pub(crate) fn connect() -> [String; 2] {
+    ["localhost", "ghcr.io/hupe1980"]
+        .map(|registry| format!("{registry}/rivven-connect:{}", tools::BROKER))
 }
 
 /// The image of `rivven-worker`, of this checkout, under the name that the samples use.

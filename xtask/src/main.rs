@@ -7,7 +7,9 @@ mod demo;
 mod fuzz;
 mod generate;
 mod images;
+mod kubernetes;
 mod paths;
+mod quick_start;
 mod ready_made;
 mod release;
 mod shell;
@@ -27,6 +29,9 @@ use cluster::Cluster;
 struct Cli {
     #[command(subcommand)]
     chore: Chore,
+    /// The Kubernetes release of local clusters.
+    #[arg(long, global = true, value_enum, default_value_t)]
+    kubernetes: kubernetes::Release,
 }
 
 #[derive(Subcommand)]
@@ -102,7 +107,9 @@ enum Chore {
 }
 
 fn main() -> ExitCode {
-    match run(Cli::parse().chore) {
+    let cli = Cli::parse();
+    cli.kubernetes.select();
+    match run(cli.chore) {
         Ok(()) => ExitCode::SUCCESS,
         // Where it happened in this program says nothing of what it ran.
         Err(error) => {
@@ -122,7 +129,8 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Oldest => test::oldest(),
         Chore::Up { name } => {
             name.up_with_test_broker()?;
-            println!("\nexport KUBECONFIG={}", name.kubeconfig().display());
+            name.load_released_worker()?;
+            println!("\n{}", name.exports()?);
             Ok(())
         }
         Chore::Down { name } => name.down(),

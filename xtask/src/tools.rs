@@ -9,13 +9,13 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
+use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
 use crate::shell::{Run, in_the_background, program, step};
 use crate::{paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
 const KUBERNETES: &str = "1.34.4";
-/// The oldest Kubernetes that is supported: `tests/cluster/modules/kubernetes-1.28` pins it.
-pub(crate) const OLDEST: &str = "1.28.15";
+
 /// The released broker, and the worker of the same release.
 pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
@@ -74,22 +74,14 @@ pub(crate) fn in_advance() {
 pub(crate) fn for_cluster() -> Result<()> {
     packages()?;
     let bin = paths::bin()?;
-    let names = [
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-        "kubelet",
-        "kube-proxy",
-        "kubectl",
-    ];
-    let ready_made = [
-        "kubernetes-server=1.34.3",
-        "kubernetes-node=1.34.3",
-        "kubernetes-client=1.34.3",
-    ];
+    let names = [&PROGRAMS[..], &["kubectl"]].concat();
+    let version = Release::Prebuilt.version();
+    let packages = ["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}"));
+    let ready_made = packages.each_ref().map(String::as_str);
     if !ready_made::install(&bin, LOCAL, &ready_made, &names)? {
         kubernetes(&bin, &names)?;
     }
+    Release::selected().compile()?;
     etcd(&bin)?;
     if !ready_made::install(&bin, "coredns", &["coredns=1.8.4"], &["coredns"])? {
         go(
@@ -171,16 +163,9 @@ pub(crate) fn network_policies() -> Result<()> {
 /// The API server of the oldest Kubernetes that is supported, and etcd.
 pub(crate) fn oldest() -> Result<(PathBuf, PathBuf)> {
     let bin = paths::bin()?;
-    let name = "kubernetes-1.28";
-    let package = "k8s.io/kubernetes/cmd/kube-apiserver".to_owned();
-    let version = "k8s.io/component-base/version";
-    let flags = format!(
-        "-s -w -X {version}.gitVersion=v{OLDEST} -X {version}.gitMajor=1 -X {version}.gitMinor=28"
-    );
-    let what = format!("the API server of Kubernetes {OLDEST}, about 4 minutes the first time");
-    go(&bin, name, name, &what, &flags, &[package])?;
+
     etcd(&bin)?;
-    Ok((bin.join("etcd"), bin.join(name)))
+    Ok((bin.join("etcd"), minimum_api_server()?))
 }
 
 /// Helm.
@@ -403,7 +388,7 @@ pub(crate) fn connect() -> Result<PathBuf> {
         return Ok(binary);
     }
     step(
-        &format!("building the released worker {BROKER}, about 12 minutes the first time"),
+        &format!("building the released worker {BROKER}, which takes minutes"),
         || {
             released(
                 "rivven-connect",

@@ -9,7 +9,7 @@ use super::tally::{Show, Tally, count, told};
 use crate::checkout::{self, Test};
 use crate::cluster::Cluster;
 use crate::shell::{Run, program};
-use crate::{images, paths, tools};
+use crate::{paths, tools};
 
 /// The package that needs a Kubernetes.
 pub(super) const E2E: &str = "tests/e2e";
@@ -101,7 +101,7 @@ pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Resu
     }
     CLUSTER.up_with_test_broker()?;
     if names.iter().any(|name| is_of(&WITH_WORKERS, name)) {
-        CLUSTER.load(&images::connect(), &[(&tools::connect()?, "/app")])?;
+        CLUSTER.load_released_worker()?;
         CLUSTER.prepare_pipelines()?;
     }
     // Before many ask for them at a time: who makes one that another has just made fails.

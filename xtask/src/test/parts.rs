@@ -10,7 +10,7 @@ use super::end_to_end::{self, CLUSTER, E2E, package};
 use super::tally::{ONE, Show, Tally, count, told};
 use crate::checkout::{self, Built, Test};
 use crate::shell::{self, Run, program};
-use crate::{generate, paths, tools};
+use crate::{generate, paths, quick_start, tools};
 
 /// What a broker must answer. These tests wait most of the time, so many run at a time.
 const CONFORMANCE: &str = "tests/conformance";
@@ -103,6 +103,13 @@ pub(super) const PARTS: &[Part] = &[
         let tally = tally?;
         removed.map(|()| tally)
     }),
+    ("quick start", |_| {
+        // The chart installs the CRDs, so it needs a new cluster.
+        CLUSTER.down()?;
+        let tested = quick_start::test(CLUSTER);
+        let removed = CLUSTER.down();
+        tested.and(removed).map(|()| ONE)
+    }),
 ];
 
 /// All that there is, built when the first part asks for it.
@@ -156,20 +163,22 @@ pub(crate) fn oldest() -> Result<()> {
         .arg(state)
         .arg(etcd)
         .arg(apiserver);
-    let tests = [
-        "cargo",
-        "test",
-        "--package",
-        "rivven-e2e",
-        "--locked",
-        "--test",
-        "all",
-        "--",
-        "--nocapture",
-        "api::",
-    ];
+    // Plain manifests first, which kubectl validates strictly.
+    let commands = r#"kubectl apply --server-side --dry-run=server -f deploy/crds
+        helm install rivven-operator charts/rivven-operator --namespace rivven-system --create-namespace
+        "$0" api::"#;
+    let test = tests()?
+        .iter()
+        .find(|test| test.package == package(E2E))
+        .context("the end-to-end tests")?;
+    tools::for_cluster()?;
     script
-        .args(tests)
+        .args(["bash", "-euc", commands])
+        .arg(test.run().command().get_program())
+        .env(
+            "PATH",
+            format!("{}:{}", paths::bin()?.display(), std::env::var("PATH")?),
+        )
         .env("RIVVEN_E2E_ROOT", paths::root())
         .dir(paths::root())
         .show()

@@ -85,9 +85,9 @@ async fn a_broker_by_hand_keeps_its_records() -> Result<()> {
     let records = by_hand.records(BROKER, "orders").await?;
     ensure!(records == ["one", "two"], "{records:?}");
 
-    let place = Place::bare("manual", "restricted").await?;
-    let said = backup(&place).await?;
+    // Its NetworkPolicy admits only pods of the same namespace.
+    kubectl("-n rivven get networkpolicy rivven").await?;
+    let said = backup(&by_hand).await?;
     ensure!(said.contains("2 records, 2 of them new"), "{said}");
-    by_hand.done().await?;
-    place.done().await
+    by_hand.done().await
 }

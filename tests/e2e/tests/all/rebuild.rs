@@ -55,11 +55,8 @@ async fn consume(place: &Place, mut offset: u64) -> Result<BTreeMap<u64, String>
 
 /// Asks the follower itself, because the status is written only once a minute.
 async fn saved_until(place: &Place) -> Option<DateTime<Utc>> {
-    let pod = "$(kubectl get pods -l app.kubernetes.io/component=follower -o name | cut -d/ -f2)";
     let status = place
-        .shell(&format!(
-            "kubectl get --raw /api/v1/namespaces/$NAMESPACE/pods/{pod}:9191/proxy/"
-        ))
+        .http("deployment/rivven-backup-quickstart", 9191, "/")
         .await
         .ok()?;
     serde_json::from_str::<Value>(&status).ok()?["recoverableUntil"]

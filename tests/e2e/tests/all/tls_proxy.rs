@@ -18,8 +18,6 @@ use crate::certificates::{ask, issuer};
 use crate::pipeline::lake;
 use crate::postgres::{WORKER, database};
 
-const PROXY: &str = "/api/v1/namespaces/$NAMESPACE/pods/rivven-x-0";
-
 async fn file(place: &Place, secret: &str, key: &str) -> Result<String> {
     let read = |secret: Option<Secret>| String::from_utf8(secret?.data?.remove(key)?.0).ok();
     wait::watched(secret, &place.api(), secret, read).await
@@ -59,15 +57,11 @@ async fn nothing_bypasses_tls(place: &Place, folder: &Path) -> Result<()> {
             );
         }
     }
-    let get = async |path: &str| {
-        place
-            .shell(&format!("kubectl get --raw {PROXY}:{path}"))
-            .await
-    };
-    ensure!(get("9090/proxy/metrics").await?.contains("rivven_info"));
-    ensure!(
-        get("9090/proxy/metrics/json").await.is_err() && get("19090/proxy/health").await.is_err()
-    );
+    let get = |path| place.http("rivven-x-0", names::API_PORT, path);
+    ensure!(get("/metrics").await?.contains("rivven_info"));
+    ensure!(get("/metrics/json").await.is_err());
+    let bound = place.shell(r#"kubectl get pod rivven-x-0 -o 'jsonpath={..env[?(@.name=="RIVVEN_API_BIND")].value}'"#).await?;
+    ensure!(bound.starts_with("127.0.0.1:"), "{bound}");
     Ok(())
 }
 

@@ -1,0 +1,96 @@
+//! Runs the commands of the README's quick start as they are written.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cluster::Cluster;
+use crate::paths;
+use crate::shell::program;
+
+/// A section of the README, and what its commands must print.
+pub(crate) struct Section {
+    heading: &'static str,
+    prints: &'static str,
+}
+
+const INSTALL: Section = Section {
+    heading: "Install the operator",
+    prints: "STATUS: deployed",
+};
+pub(crate) const FLOW: Section = Section {
+    heading: "Watch records flow",
+    prints: "order_id",
+};
+pub(crate) const LOSS: Section = Section {
+    heading: "Lose a disk on purpose",
+    prints: r#": "keep-me""#,
+};
+const RECREATE: Section = Section {
+    heading: "Delete it and get it back",
+    prints: r#": "keep-me""#,
+};
+
+impl Section {
+    pub(crate) fn run(&self, cluster: Cluster) -> Result<()> {
+        let Self { heading, prints } = self;
+        let readme = fs::read_to_string(paths::root().join("README.md"))?;
+        let (_, rest) = readme
+            .split_once(&format!("### {heading}\n"))
+            .context(*heading)?;
+        let section = rest.split("\n##").next().unwrap_or(rest);
+        let blocks = section
+            .split("```bash\n")
+            .skip(1)
+            .filter_map(|block| block.split("```").next());
+        println!("==> README: {heading}");
+        let mut printed = String::new();
+        for commands in blocks {
+            print!("{commands}");
+            printed = shell(cluster, commands)?;
+            println!("{printed}");
+        }
+        ensure!(
+            printed.contains(prints),
+            "the last commands of \"{heading}\" did not print {prints:?}"
+        );
+        Ok(())
+    }
+}
+
+fn shell(cluster: Cluster, commands: &str) -> Result<String> {
+    let script = format!("{}\n{commands}", cluster.exports()?);
+    program("timeout")
+        .args(["10m", "bash", "-euc", &script])
+        .dir(paths::root())
+        .read()
+}
+
+/// Runs every section on a new cluster.
+pub(crate) fn test(cluster: Cluster) -> Result<()> {
+    cluster.up()?;
+    cluster.load_released_worker()?;
+    [INSTALL, FLOW, LOSS, RECREATE]
+        .iter()
+        .try_for_each(|section| section.run(cluster))
+        .inspect_err(|_| {
+            let _ = cluster
+                .kubectl()
+                .args(["get", "pods,rivven", "-A", "-o", "wide"])
+                .show();
+        })?;
+    // Only the chart's CRDs have selectable fields.
+    let of = |name| {
+        shell(
+            cluster,
+            &format!(
+                "kubectl get rivventopics,rivvenconnects,rivvenbackups,rivvenrestores -o name --field-selector spec.clusterRef.name={name}"
+            ),
+        )
+    };
+    ensure!(
+        of("quickstart")?.contains("/orders") && of("other")?.is_empty(),
+        "the field selector selects other objects"
+    );
+    Ok(())
+}

@@ -19,20 +19,18 @@ use std::{fmt, fs};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 
-use crate::Record;
 use crate::avro::Blocks;
+use crate::buffer::download;
 pub use crate::point::sha256;
-use crate::point::{File, Partition, Point};
+use crate::point::{File, Point};
 use crate::store::{self, Location, plain};
 
 pub(crate) const DATA: &str = "data";
 const POINTS: &str = "points";
-/// So many files are fetched at a time, of at most some ten megabytes each.
-const AHEAD: usize = 2;
 /// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
 /// point of this size would name some 4 TiB of them.
 pub(crate) const LARGEST_FILE: u64 = 64 << 20;
@@ -207,7 +205,9 @@ impl Archive {
             let how = format!("is damaged: it is larger than {} MiB", LARGEST_FILE >> 20);
             return Err(self.damaged(path, &how));
         }
-        found.bytes().await.map_err(failed)
+        download(found)
+            .await
+            .with_context(|| format!("{}/{path} cannot be read", self.url))
     }
 
     pub(crate) fn damaged(&self, path: &str, how: &str) -> anyhow::Error {
@@ -222,83 +222,6 @@ impl Archive {
             return Err(self.damaged(&path, "is damaged: its content has changed"));
         }
         Blocks::new(content).with_context(|| format!("{}/{path}", self.url))
-    }
-
-    /// The records of a partition in their order, after the first `skip`. Files are fetched ahead.
-    pub fn records<'a>(
-        &'a self,
-        of: (&'a str, u32),
-        partition: &'a Partition,
-        skip: u64,
-    ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
-        self.records_ahead(of, partition, skip, AHEAD)
-    }
-
-    pub(crate) fn records_ahead<'a>(
-        &'a self,
-        of: (&'a str, u32),
-        partition: &'a Partition,
-        mut skip: u64,
-        ahead: usize,
-    ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
-        let Partition {
-            epoch,
-            start,
-            end,
-            ref files,
-            ..
-        } = *partition;
-        // What the first file holds before the start is not known without reading it.
-        let whole = |file: &&File| {
-            let skipped = file.from >= start && file.records <= skip;
-            skip -= if skipped { file.records } else { 0 };
-            skipped
-        };
-        let first = files.iter().take_while(whole).count();
-        let files = stream::iter(first..files.len()).map(move |index| {
-            let (archive, topic, number, file) =
-                (self.clone(), of.0.to_owned(), of.1, files[index].clone());
-            detached(async move { archive.read((&topic, number), epoch, &file).await })
-        });
-        let blocks = files.buffered(ahead).map_ok(stream::iter).try_flatten();
-        blocks.map_ok(move |mut block| {
-            block.retain(|record| {
-                let wanted = (start..end).contains(&record.offset);
-                let skipped = wanted && skip > 0;
-                skip -= u64::from(skipped);
-                wanted && !skipped
-            });
-            block
-        })
-    }
-
-    /// How many records of a partition stand before an offset. Reads a file only where its name
-    /// does not tell.
-    pub async fn before(&self, of: (&str, u32), partition: &Partition, offset: u64) -> Result<u64> {
-        let mut count = 0;
-        for file in &partition.files {
-            let (from, to) = (file.from.max(partition.start), file.next.min(offset));
-            if from >= to {
-                continue;
-            }
-            count += if from == file.from && to == file.next {
-                file.records
-            } else if file.records == file.next - file.from {
-                to - from
-            } else {
-                let blocks = self.read(of, partition.epoch, file).await?;
-                let records = blocks.map(|block| {
-                    Ok::<_, anyhow::Error>(
-                        block?
-                            .iter()
-                            .filter(|record| (from..to).contains(&record.offset))
-                            .count(),
-                    )
-                });
-                records.sum::<Result<usize>>()? as u64
-            };
-        }
-        Ok(count)
     }
 
     /// The names of all restore points, the oldest first.

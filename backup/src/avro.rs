@@ -58,6 +58,11 @@ impl Writer {
         }
     }
 
+    pub(crate) fn with_capacity(mut self, bytes: usize) -> Self {
+        self.file.reserve(bytes);
+        self
+    }
+
     /// Adds a record.
     pub fn add(&mut self, record: &Record) -> Result<()> {
         self.encode(record)?;

@@ -7,6 +7,7 @@
 pub mod archive;
 pub mod avro;
 pub mod broker;
+mod buffer;
 mod changes;
 #[doc(hidden)]
 pub mod cli;
@@ -27,6 +28,7 @@ pub mod progress;
 pub mod publish;
 pub mod reader;
 mod rebuild;
+mod records;
 mod runs;
 mod segments;
 mod state;

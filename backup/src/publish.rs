@@ -31,7 +31,8 @@ const BATCH: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// So many partitions are written at a time, each by its own connection and with one file in memory.
-const CONNECTIONS: usize = 6;
+/// Together they must fit into the 128 MiB that a pod has by default.
+const CONNECTIONS: usize = 5;
 
 /// So long a partition must not grow, to be taken for one that nobody writes into,
 const QUIET: Duration = Duration::from_secs(2);

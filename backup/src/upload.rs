@@ -6,6 +6,7 @@ use tokio::task::JoinHandle;
 
 use crate::archive::{Archive, Stored, sha256};
 use crate::avro::Writer;
+use crate::buffer::UNPOOLED;
 use crate::point::{File, Partition};
 use crate::{Record, runs};
 
@@ -58,7 +59,7 @@ impl Draft {
             records: 0,
             timestamp: 0,
             encoding,
-            writer: Writer::new(&about, encoding.level),
+            writer: Writer::new(&about, encoding.level).with_capacity(UNPOOLED),
         }
     }
 

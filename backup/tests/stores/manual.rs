@@ -139,6 +139,12 @@ fn keys_that_may_not_delete_only_fail_to_prune() {
             let printed = pod.try_commands(&broker).await.unwrap_err();
             let expected = block("Errors and timeouts", "text").replace("AccessDenied", code);
             assert!(printed.contains(expected.trim()), "{printed}");
+            let create = format!(
+                "rivven-backup create --broker {} --output MY_URL --keep-last 1 -o json",
+                broker.address
+            );
+            let result: serde_json::Value = pod.shell(&create).await.unwrap().parse().unwrap();
+            assert!(result["notPruned"].to_string().contains(code), "{result}");
         }
     });
 }

@@ -84,9 +84,9 @@ spec:
       rules:
         - alert: RivvenNodeDown
           annotations:
-            description: 'Run `kubectl rivven status {{ $labels.name }} --namespace {{ $labels.namespace
-              }}`: it says why the broker is down and what to do.'
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down
+            description: Run `kubectl get rivvencluster {{ $labels.name }} --namespace {{ $labels.namespace
+              }} -o wide` for the cause.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted
             summary: Broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name
               }} is down
           expr: max by (namespace, name, broker) (rivven_broker_ready) == 0
@@ -95,9 +95,9 @@ spec:
             severity: critical
         - alert: RivvenPartitionOffline
           annotations:
-            description: They take and give no records. Bring back the brokers that hold their
+            description: They cannot be read or written. Bring back the brokers that hold their
               in-sync replicas.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted
             summary: Partitions of cluster {{ $labels.namespace }}/{{ $labels.name }} have no
               leader
           expr: max by (namespace, name) (rivven_cluster_partitions_offline) > 0
@@ -106,9 +106,9 @@ spec:
             severity: critical
         - alert: RivvenPartitionUnderReplicated
           annotations:
-            description: The next broker that fails may take partitions offline. See the log
-              of the broker that is behind, and its disk.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down
+            description: Another broker failure may take partitions offline. Check the log and
+              the disk of the lagging broker.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted
             summary: Replicas of cluster {{ $labels.namespace }}/{{ $labels.name }} are out
               of sync
           expr: max by (namespace, name) (rivven_cluster_partitions_under_replicated) > 0
@@ -118,7 +118,7 @@ spec:
         - alert: RivvenRecordsGone
           annotations:
             description: Its status names the commands that restore them, or confirm the loss.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without
               its records
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"})
@@ -130,7 +130,7 @@ spec:
           annotations:
             description: Raise storage.size or restart the broker. Delete no records before
               that.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"})
             == 1
@@ -139,8 +139,8 @@ spec:
             severity: critical
         - alert: RivvenDiskUsageHigh
           annotations:
-            description: Make the volumes larger, or keep records for less time.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
+            description: Raise storage.size, or shorten the retention before the disk is full.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full
             summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
               }}/{{ $labels.name }} is more than 85 % full
           expr: max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes)
@@ -150,9 +150,8 @@ spec:
             severity: warning
         - alert: RivvenDiskAlmostFull
           annotations:
-            description: 'Make the volumes larger now: a broker whose disk is full takes no
-              more records.'
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
+            description: Raise storage.size now. A broker with a full disk refuses writes.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full
             summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
               }}/{{ $labels.name }} is more than 95 % full
           expr: max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes)
@@ -164,9 +163,9 @@ spec:
           annotations:
             description: A disk may fill without an alert. The condition VolumesFilling of the
               cluster says what cannot be read.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
-            summary: How full the volumes of cluster {{ $labels.namespace }}/{{ $labels.name
-              }} are is not known
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full
+            summary: The disk usage of cluster {{ $labels.namespace }}/{{ $labels.name }} is
+              unknown
           expr: max by (namespace, name, reason) (rivven_operator_condition{type="VolumesFilling",status="Unknown"})
             == 1
           for: 30m
@@ -174,31 +173,36 @@ spec:
             severity: warning
         - alert: RivvenHighLag
           annotations:
-            description: See whether its consumers run. If they do, add some, up to one for
-              each partition.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#consumers-are-behind
+            description: Check that its consumers are running. If they are, add more, up to
+              one per partition.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#consumers-are-behind
             summary: Consumer group {{ $labels.group }} of cluster {{ $labels.namespace }}/{{
               $labels.name }} is more than 10000 records behind
-          expr: max by (namespace, name, group) (rivven_consumer_lag_records) > 10000
+          expr: max by (namespace, name, group) (rivven_consumer_lag_records) > 10000 unless
+            on (namespace, name) rivven_operator_condition{type="RecordsLost"}
           for: 5m
           labels:
             severity: warning
         - alert: RivvenNotReady
           annotations:
-            description: Its status says why. Look up the reason.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits
+            description: Run `kubectl get rivven --namespace {{ $labels.namespace }} -o wide`
+              for the cause.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready
             summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not Ready'
-          expr: max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"})
+          expr: max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
             == 1
           for: 15m
           labels:
             severity: warning
         - alert: RivvenTopicsNotReady
           annotations:
-            description: Their status says why. Look up the reason.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits
+            description: Run `kubectl get rivventopics --namespace {{ $labels.namespace }} -o
+              wide` for the cause.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready
             summary: Topics in namespace {{ $labels.namespace }} are not Ready
-          expr: count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"})
+          expr: count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
             > 0
           for: 15m
           labels:
@@ -206,21 +210,20 @@ spec:
         - alert: RivvenBackupFailed
           annotations:
             description: The newest records are not saved. Its status says why.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing
-            summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} fails or cannot be made:
-              {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing
+            summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} has failed or cannot
+              start: {{ $labels.reason }}'
+          expr: max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
             == 1
           for: 15m
           labels:
             severity: warning
         - alert: RivvenBackupMissing
           annotations:
-            description: The newest records are not saved. See its CronJob, and whether the
-              Kubernetes controller manager runs.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing
-            summary: Backup {{ $labels.namespace }}/{{ $labels.name }} was not made when it
-              was due
+            description: The newest records are not saved. Check its CronJob and the Kubernetes
+              controller manager.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing
+            summary: Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="BackupOverdue"})
             == 1
           for: 5m
@@ -228,9 +231,9 @@ spec:
             severity: warning
         - alert: RivvenBackupGaps
           annotations:
-            description: The others are saved. See what the broker went through since the backup
-              before.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing
+            description: All other records are saved. Check whether the broker crashed or lost
+              its volume since the previous backup.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing
             summary: Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the
               broker has lost
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"})
@@ -238,10 +241,34 @@ spec:
           for: 0m
           labels:
             severity: critical
+        - alert: RivvenBackupBehind
+          annotations:
+            description: A disk failure would lose the unsaved records. The status of the backup
+              has the cause.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing
+            summary: Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than
+              two minutes behind
+          expr: max by (namespace, name) (rivven_backup_behind_seconds) > 120
+          for: 2m
+          labels:
+            severity: warning
+        - alert: RivvenRecordsLost
+          annotations:
+            description: The condition RecordsLost names what may be missing. No record expires
+              until you acknowledge it.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost
+            summary: The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt
+              from its backup
+          expr: max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) ==
+            1
+          for: 0m
+          labels:
+            severity: warning
         - alert: RivvenSpecRefused
           annotations:
-            description: What ran before goes on. The condition SpecAccepted says what to correct.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits
+            description: The last accepted spec stays in force. The condition SpecAccepted says
+              what to fix.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped
             summary: 'A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name
               }} is refused: {{ $labels.reason }}'
           expr: max by (kind, namespace, name, reason) (rivven_operator_condition{type="SpecAccepted",status="False"})
@@ -251,8 +278,8 @@ spec:
             severity: warning
         - alert: RivvenChangeStuck
           annotations:
-            description: Its status says what it waits for. Look up the reason.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits
+            description: status.blockedBy says what it is waiting for.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped
             summary: 'A change of cluster {{ $labels.namespace }}/{{ $labels.name }} has waited
               for an hour: {{ $labels.reason }}'
           expr: max by (namespace, name, reason) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"})
@@ -262,10 +289,10 @@ spec:
             severity: warning
         - alert: RivvenCertificateInvalid
           annotations:
-            description: Put a valid one into its Secret, or see why its issuer does not.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits
+            description: Put a valid certificate into its Secret, or check its issuer.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready
             summary: 'The certificate of cluster {{ $labels.namespace }}/{{ $labels.name }}
-              ends soon or cannot be used: {{ $labels.reason }}'
+              expires soon or is invalid: {{ $labels.reason }}'
           expr: max by (namespace, name, reason) (rivven_operator_condition{type="CertificateValid"})
             == 1
           for: 1h
@@ -273,10 +300,11 @@ spec:
             severity: warning
         - alert: RivvenRetentionOff
           annotations:
-            description: Its volumes fill. The condition RetentionEnforced says what to set.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills
-            summary: 'Old records of cluster {{ $labels.namespace }}/{{ $labels.name }} do not
-              free their disk: {{ $labels.reason }}'
+            description: Its volumes will fill up. The condition RetentionEnforced says what
+              to do.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full
+            summary: 'Retention frees no disk space in cluster {{ $labels.namespace }}/{{ $labels.name
+              }}: {{ $labels.reason }}'
           expr: max by (namespace, name, reason) (rivven_operator_condition{type="RetentionEnforced"})
             == 1
           for: 1h
@@ -284,11 +312,11 @@ spec:
             severity: info
         - alert: RivvenRestartAdvised
           annotations:
-            description: Restart them when it suits. The condition RestartAdvised says what
-              they risk until then.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-restart-is-advised
-            summary: The brokers of cluster {{ $labels.namespace }}/{{ $labels.name }} lack
-              something that a restart brings
+            description: Restart them when convenient. The condition RestartAdvised names the
+              risk until then.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready
+            summary: The brokers of cluster {{ $labels.namespace }}/{{ $labels.name }} need
+              a restart to get a fix
           expr: max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"})
             == 1
           for: 1h
@@ -298,19 +326,19 @@ spec:
       rules:
         - alert: RivvenOperatorDown
           annotations:
-            description: Brokers go on, but nobody repairs them, and all other alerts of Rivven
-              are silent. See the pods of the operator.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down
-            summary: No Rivven operator is at work, or Prometheus does not reach it
+            description: Brokers keep running, but nothing is repaired and no other Rivven alert
+              can fire. Check the operator pods.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down
+            summary: No Rivven operator is active, or Prometheus cannot scrape it
           expr: absent(rivven_operator_leader == 1)
           for: 10m
           labels:
             severity: critical
         - alert: RivvenOperatorBlind
           annotations:
-            description: It does nothing that depends on them. It lacks a permission, or the
+            description: Work that depends on them is on hold. A permission is missing, or the
               API server does not answer.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down
             summary: The Rivven operator cannot read {{ $labels.kind }} objects in namespace
               {{ $labels.namespace }}
           expr: max by (namespace, kind) (rivven_operator_blind) == 1
@@ -319,10 +347,10 @@ spec:
             severity: warning
         - alert: RivvenOperatorFailing
           annotations:
-            description: It tries again by itself. Its log names the objects and the errors.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down
-            summary: 'The Rivven operator often fails with {{ $labels.kind }} objects: {{ $labels.category
-              }}'
+            description: It retries automatically. Its log names the objects and the errors.
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down
+            summary: 'The Rivven operator keeps failing to reconcile {{ $labels.kind }} objects:
+              {{ $labels.category }}'
           expr: sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m]))
             > 10
           for: 15m
@@ -331,9 +359,9 @@ spec:
         - alert: RivvenOperatorBug
           annotations:
             description: This is a bug. Report it, with the log of the operator.
-            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down
-            summary: The Rivven operator refused a change of phase of a {{ $labels.kind }} from
-              {{ $labels.from }} to {{ $labels.to }}
+            runbook_url: https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down
+            summary: The Rivven operator refused a phase transition of a {{ $labels.kind }}
+              from {{ $labels.from }} to {{ $labels.to }}
           expr: max by (kind, from, to) (rivven_operator_illegal_transitions_total) > 0
           for: 0m
           labels:

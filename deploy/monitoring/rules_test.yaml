@@ -18,8 +18,8 @@ tests:
               severity: 'critical'
             exp_annotations:
               summary: 'Broker 1 of cluster a/x is down'
-              description: 'Run `kubectl rivven status x --namespace a`: it says why the broker is down and what to do.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+              description: 'Run `kubectl get rivvencluster x --namespace a -o wide` for the cause.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
   - name: RivvenNodeDown is silent
     interval: 1m
     input_series:
@@ -43,8 +43,8 @@ tests:
               severity: 'critical'
             exp_annotations:
               summary: 'Partitions of cluster a/x have no leader'
-              description: 'They take and give no records. Bring back the brokers that hold their in-sync replicas.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+              description: 'They cannot be read or written. Bring back the brokers that hold their in-sync replicas.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
   - name: RivvenPartitionOffline is silent
     interval: 1m
     input_series:
@@ -68,8 +68,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Replicas of cluster a/x are out of sync'
-              description: 'The next broker that fails may take partitions offline. See the log of the broker that is behind, and its disk.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+              description: 'Another broker failure may take partitions offline. Check the log and the disk of the lagging broker.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
   - name: RivvenPartitionUnderReplicated is silent
     interval: 1m
     input_series:
@@ -94,7 +94,7 @@ tests:
             exp_annotations:
               summary: 'Cluster a/x has started without its records'
               description: 'Its status names the commands that restore them, or confirm the loss.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost'
   - name: RivvenRecordsGone is silent
     interval: 1m
     input_series:
@@ -119,7 +119,7 @@ tests:
             exp_annotations:
               summary: 'Cluster a/x refuses writes'
               description: 'Raise storage.size or restart the broker. Delete no records before that.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
   - name: RivvenWritesRefused is silent
     interval: 1m
     input_series:
@@ -146,8 +146,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'The volume of broker 0 of cluster a/x is more than 85 % full'
-              description: 'Make the volumes larger, or keep records for less time.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+              description: 'Raise storage.size, or shorten the retention before the disk is full.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
   - name: RivvenDiskUsageHigh is silent
     interval: 1m
     input_series:
@@ -176,8 +176,8 @@ tests:
               severity: 'critical'
             exp_annotations:
               summary: 'The volume of broker 0 of cluster a/x is more than 95 % full'
-              description: 'Make the volumes larger now: a broker whose disk is full takes no more records.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+              description: 'Raise storage.size now. A broker with a full disk refuses writes.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
   - name: RivvenDiskAlmostFull is silent
     interval: 1m
     input_series:
@@ -203,9 +203,9 @@ tests:
               reason: 'VolumeFiguresMissing'
               severity: 'warning'
             exp_annotations:
-              summary: 'How full the volumes of cluster a/x are is not known'
+              summary: 'The disk usage of cluster a/x is unknown'
               description: 'A disk may fill without an alert. The condition VolumesFilling of the cluster says what cannot be read.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
   - name: RivvenDiskUsageUnknown is silent
     interval: 1m
     input_series:
@@ -230,8 +230,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Consumer group billing of cluster a/x is more than 10000 records behind'
-              description: 'See whether its consumers run. If they do, add some, up to one for each partition.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#consumers-are-behind'
+              description: 'Check that its consumers are running. If they are, add more, up to one per partition.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#consumers-are-behind'
   - name: RivvenHighLag is silent
     interval: 1m
     input_series:
@@ -260,8 +260,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'RivvenConnect a/x is not Ready'
-              description: 'Its status says why. Look up the reason.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+              description: 'Run `kubectl get rivven --namespace a -o wide` for the cause.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
   - name: RivvenNotReady is silent
     interval: 1m
     input_series:
@@ -288,8 +288,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Topics in namespace a are not Ready'
-              description: 'Their status says why. Look up the reason.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+              description: 'Run `kubectl get rivventopics --namespace a -o wide` for the cause.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
   - name: RivvenTopicsNotReady is silent
     interval: 1m
     input_series:
@@ -317,9 +317,9 @@ tests:
               reason: 'BackupFailed'
               severity: 'warning'
             exp_annotations:
-              summary: 'Backup a/x fails or cannot be made: BackupFailed'
+              summary: 'Backup a/x has failed or cannot start: BackupFailed'
               description: 'The newest records are not saved. Its status says why.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupFailed is silent
     interval: 1m
     input_series:
@@ -344,9 +344,9 @@ tests:
               namespace: 'a'
               severity: 'warning'
             exp_annotations:
-              summary: 'Backup a/x was not made when it was due'
-              description: 'The newest records are not saved. See its CronJob, and whether the Kubernetes controller manager runs.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+              summary: 'Backup a/x is overdue'
+              description: 'The newest records are not saved. Check its CronJob and the Kubernetes controller manager.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupMissing is silent
     interval: 1m
     input_series:
@@ -370,8 +370,8 @@ tests:
               severity: 'critical'
             exp_annotations:
               summary: 'Backup a/x lacks records that the broker has lost'
-              description: 'The others are saved. See what the broker went through since the backup before.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+              description: 'All other records are saved. Check whether the broker crashed or lost its volume since the previous backup.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupGaps is silent
     interval: 1m
     input_series:
@@ -395,8 +395,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Continuous backup a/x is more than two minutes behind'
-              description: 'A lost disk would lose all records since. Its status says why.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+              description: 'A disk failure would lose the unsaved records. The status of the backup has the cause.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupBehind is silent
     interval: 1m
     input_series:
@@ -421,7 +421,7 @@ tests:
             exp_annotations:
               summary: 'The volume of cluster a/x was rebuilt from its backup'
               description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost'
   - name: RivvenRecordsLost is silent
     interval: 1m
     input_series:
@@ -447,8 +447,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'A change of RivvenCluster a/x is refused: RolloutHalted'
-              description: 'What ran before goes on. The condition SpecAccepted says what to correct.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+              description: 'The last accepted spec stays in force. The condition SpecAccepted says what to fix.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped'
   - name: RivvenSpecRefused is silent
     interval: 1m
     input_series:
@@ -473,8 +473,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'A change of cluster a/x has waited for an hour: ReplicaOutOfSync'
-              description: 'Its status says what it waits for. Look up the reason.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+              description: 'status.blockedBy says what it is waiting for.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped'
   - name: RivvenChangeStuck is silent
     interval: 1m
     input_series:
@@ -498,9 +498,9 @@ tests:
               reason: 'CertificateEnding'
               severity: 'warning'
             exp_annotations:
-              summary: 'The certificate of cluster a/x ends soon or cannot be used: CertificateEnding'
-              description: 'Put a valid one into its Secret, or see why its issuer does not.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+              summary: 'The certificate of cluster a/x expires soon or is invalid: CertificateEnding'
+              description: 'Put a valid certificate into its Secret, or check its issuer.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
   - name: RivvenCertificateInvalid is silent
     interval: 1m
     input_series:
@@ -524,9 +524,9 @@ tests:
               reason: 'NothingExpires'
               severity: 'info'
             exp_annotations:
-              summary: 'Old records of cluster a/x do not free their disk: NothingExpires'
-              description: 'Its volumes fill. The condition RetentionEnforced says what to set.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+              summary: 'Retention frees no disk space in cluster a/x: NothingExpires'
+              description: 'Its volumes will fill up. The condition RetentionEnforced says what to do.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
   - name: RivvenRetentionOff is silent
     interval: 1m
     input_series:
@@ -549,9 +549,9 @@ tests:
               namespace: 'a'
               severity: 'info'
             exp_annotations:
-              summary: 'The brokers of cluster a/x lack something that a restart brings'
-              description: 'Restart them when it suits. The condition RestartAdvised says what they risk until then.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-restart-is-advised'
+              summary: 'The brokers of cluster a/x need a restart to get a fix'
+              description: 'Restart them when convenient. The condition RestartAdvised names the risk until then.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
   - name: RivvenRestartAdvised is silent
     interval: 1m
     input_series:
@@ -572,9 +572,9 @@ tests:
           - exp_labels:
               severity: 'critical'
             exp_annotations:
-              summary: 'No Rivven operator is at work, or Prometheus does not reach it'
-              description: 'Brokers go on, but nobody repairs them, and all other alerts of Rivven are silent. See the pods of the operator.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+              summary: 'No Rivven operator is active, or Prometheus cannot scrape it'
+              description: 'Brokers keep running, but nothing is repaired and no other Rivven alert can fire. Check the operator pods.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
   - name: RivvenOperatorDown is silent
     interval: 1m
     input_series:
@@ -598,8 +598,8 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'The Rivven operator cannot read RivvenTopic objects in namespace a'
-              description: 'It does nothing that depends on them. It lacks a permission, or the API server does not answer.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+              description: 'Work that depends on them is on hold. A permission is missing, or the API server does not answer.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
   - name: RivvenOperatorBlind is silent
     interval: 1m
     input_series:
@@ -622,9 +622,9 @@ tests:
               kind: 'RivvenCluster'
               severity: 'warning'
             exp_annotations:
-              summary: 'The Rivven operator often fails with RivvenCluster objects: kubernetes'
-              description: 'It tries again by itself. Its log names the objects and the errors.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+              summary: 'The Rivven operator keeps failing to reconcile RivvenCluster objects: kubernetes'
+              description: 'It retries automatically. Its log names the objects and the errors.'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
   - name: RivvenOperatorFailing is silent
     interval: 1m
     input_series:
@@ -648,9 +648,9 @@ tests:
               severity: 'info'
               to: 'Pending'
             exp_annotations:
-              summary: 'The Rivven operator refused a change of phase of a RivvenTopic from Ready to Pending'
+              summary: 'The Rivven operator refused a phase transition of a RivvenTopic from Ready to Pending'
               description: 'This is a bug. Report it, with the log of the operator.'
-              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+              runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
   - name: RivvenOperatorBug is silent
     interval: 1m
     input_series:

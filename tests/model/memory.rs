@@ -396,7 +396,7 @@ async fn brokers_with_a_token_that_nobody_knows_any_more_go_on_until_somebody_re
 }
 
 /// The page that tells how to restore a cluster.
-const PAGE: &str = include_str!("../../docs/restore.md");
+const PAGE: &str = include_str!("../../docs/backup.md");
 
 /// What the operator makes, as a backup of the whole namespace has it too.
 const MADE: [&str; 6] = [
@@ -458,7 +458,9 @@ async fn restore<B: Served>(world: &mut World<B>, kinds: &[&str]) {
 
 /// Runs the commands of a section of the page.
 fn follow<B: Served>(world: &World<B>, section: &str) {
-    let mut sections = PAGE.split("\n## ");
+    let mut sections = PAGE
+        .split("\n#")
+        .map(|part| part.trim_start_matches(['#', ' ']));
     let section = sections.find(|part| part.starts_with(section)).unwrap();
     let commands = section.lines().filter(|line| line.starts_with("kubectl "));
     let commands: Vec<&str> = commands.collect();

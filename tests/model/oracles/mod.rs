@@ -1,4 +1,4 @@
-//! What must hold whatever goes wrong. Which oracle is shown where stands in `docs/oracles.md`.
+//! What must hold whatever goes wrong. Which oracle is shown where stands in `docs/dev/tests.md`.
 
 mod broker_answers;
 mod deletion_order;

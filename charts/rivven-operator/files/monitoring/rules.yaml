@@ -9,8 +9,8 @@ groups:
           severity: critical
         annotations:
           summary: 'Broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name }} is down'
-          description: 'Run `kubectl rivven status {{ $labels.name }} --namespace {{ $labels.namespace }}`: it says why the broker is down and what to do.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+          description: 'Run `kubectl get rivvencluster {{ $labels.name }} --namespace {{ $labels.namespace }} -o wide` for the cause.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
       - alert: RivvenPartitionOffline
         expr: 'max by (namespace, name) (rivven_cluster_partitions_offline) > 0'
         for: 2m
@@ -18,8 +18,8 @@ groups:
           severity: critical
         annotations:
           summary: 'Partitions of cluster {{ $labels.namespace }}/{{ $labels.name }} have no leader'
-          description: 'They take and give no records. Bring back the brokers that hold their in-sync replicas.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+          description: 'They cannot be read or written. Bring back the brokers that hold their in-sync replicas.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
       - alert: RivvenPartitionUnderReplicated
         expr: 'max by (namespace, name) (rivven_cluster_partitions_under_replicated) > 0'
         for: 15m
@@ -27,8 +27,8 @@ groups:
           severity: warning
         annotations:
           summary: 'Replicas of cluster {{ $labels.namespace }}/{{ $labels.name }} are out of sync'
-          description: 'The next broker that fails may take partitions offline. See the log of the broker that is behind, and its disk.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-broker-is-down'
+          description: 'Another broker failure may take partitions offline. Check the log and the disk of the lagging broker.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#no-records-are-accepted'
       - alert: RivvenRecordsGone
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"}) == 1'
         for: 0m
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without its records'
           description: 'Its status names the commands that restore them, or confirm the loss.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost'
       - alert: RivvenWritesRefused
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"}) == 1'
         for: 0m
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes'
           description: 'Raise storage.size or restart the broker. Delete no records before that.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
       - alert: RivvenDiskUsageHigh
         expr: 'max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes) > 0.85'
         for: 10m
@@ -54,8 +54,8 @@ groups:
           severity: warning
         annotations:
           summary: 'The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name }} is more than 85 % full'
-          description: 'Make the volumes larger, or keep records for less time.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+          description: 'Raise storage.size, or shorten the retention before the disk is full.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
       - alert: RivvenDiskAlmostFull
         expr: 'max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes) > 0.95'
         for: 5m
@@ -63,17 +63,17 @@ groups:
           severity: critical
         annotations:
           summary: 'The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name }} is more than 95 % full'
-          description: 'Make the volumes larger now: a broker whose disk is full takes no more records.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+          description: 'Raise storage.size now. A broker with a full disk refuses writes.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
       - alert: RivvenDiskUsageUnknown
         expr: 'max by (namespace, name, reason) (rivven_operator_condition{type="VolumesFilling",status="Unknown"}) == 1'
         for: 30m
         labels:
           severity: warning
         annotations:
-          summary: 'How full the volumes of cluster {{ $labels.namespace }}/{{ $labels.name }} are is not known'
+          summary: 'The disk usage of cluster {{ $labels.namespace }}/{{ $labels.name }} is unknown'
           description: 'A disk may fill without an alert. The condition VolumesFilling of the cluster says what cannot be read.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
       - alert: RivvenHighLag
         expr: 'max by (namespace, name, group) (rivven_consumer_lag_records) > 10000 unless on (namespace, name) rivven_operator_condition{type="RecordsLost"}'
         for: 5m
@@ -81,8 +81,8 @@ groups:
           severity: warning
         annotations:
           summary: 'Consumer group {{ $labels.group }} of cluster {{ $labels.namespace }}/{{ $labels.name }} is more than 10000 records behind'
-          description: 'See whether its consumers run. If they do, add some, up to one for each partition.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#consumers-are-behind'
+          description: 'Check that its consumers are running. If they are, add more, up to one per partition.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#consumers-are-behind'
       - alert: RivvenNotReady
         expr: 'max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) == 1'
         for: 15m
@@ -90,8 +90,8 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not Ready'
-          description: 'Its status says why. Look up the reason.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+          description: 'Run `kubectl get rivven --namespace {{ $labels.namespace }} -o wide` for the cause.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
       - alert: RivvenTopicsNotReady
         expr: 'count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"} unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}) > 0'
         for: 15m
@@ -99,26 +99,26 @@ groups:
           severity: warning
         annotations:
           summary: 'Topics in namespace {{ $labels.namespace }} are not Ready'
-          description: 'Their status says why. Look up the reason.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+          description: 'Run `kubectl get rivventopics --namespace {{ $labels.namespace }} -o wide` for the cause.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
       - alert: RivvenBackupFailed
         expr: 'max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}) == 1'
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} fails or cannot be made: {{ $labels.reason }}'
+          summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} has failed or cannot start: {{ $labels.reason }}'
           description: 'The newest records are not saved. Its status says why.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
       - alert: RivvenBackupMissing
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="BackupOverdue"}) == 1'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} was not made when it was due'
-          description: 'The newest records are not saved. See its CronJob, and whether the Kubernetes controller manager runs.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+          summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue'
+          description: 'The newest records are not saved. Check its CronJob and the Kubernetes controller manager.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
       - alert: RivvenBackupGaps
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"}) == 1'
         for: 0m
@@ -126,8 +126,8 @@ groups:
           severity: critical
         annotations:
           summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the broker has lost'
-          description: 'The others are saved. See what the broker went through since the backup before.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+          description: 'All other records are saved. Check whether the broker crashed or lost its volume since the previous backup.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
       - alert: RivvenBackupBehind
         expr: 'max by (namespace, name) (rivven_backup_behind_seconds) > 120'
         for: 2m
@@ -135,8 +135,8 @@ groups:
           severity: warning
         annotations:
           summary: 'Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than two minutes behind'
-          description: 'A lost disk would lose all records since. Its status says why.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-backup-is-missing'
+          description: 'A disk failure would lose the unsaved records. The status of the backup has the cause.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-backup-is-missing'
       - alert: RivvenRecordsLost
         expr: 'max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) == 1'
         for: 0m
@@ -145,7 +145,7 @@ groups:
         annotations:
           summary: 'The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup'
           description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#records-are-gone'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#records-are-lost'
       - alert: RivvenSpecRefused
         expr: 'max by (kind, namespace, name, reason) (rivven_operator_condition{type="SpecAccepted",status="False"}) == 1'
         for: 15m
@@ -153,8 +153,8 @@ groups:
           severity: warning
         annotations:
           summary: 'A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is refused: {{ $labels.reason }}'
-          description: 'What ran before goes on. The condition SpecAccepted says what to correct.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+          description: 'The last accepted spec stays in force. The condition SpecAccepted says what to fix.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped'
       - alert: RivvenChangeStuck
         expr: 'max by (namespace, name, reason) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}) == 1'
         for: 1h
@@ -162,35 +162,35 @@ groups:
           severity: warning
         annotations:
           summary: 'A change of cluster {{ $labels.namespace }}/{{ $labels.name }} has waited for an hour: {{ $labels.reason }}'
-          description: 'Its status says what it waits for. Look up the reason.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+          description: 'status.blockedBy says what it is waiting for.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-rollout-has-stopped'
       - alert: RivvenCertificateInvalid
         expr: 'max by (namespace, name, reason) (rivven_operator_condition{type="CertificateValid"}) == 1'
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: 'The certificate of cluster {{ $labels.namespace }}/{{ $labels.name }} ends soon or cannot be used: {{ $labels.reason }}'
-          description: 'Put a valid one into its Secret, or see why its issuer does not.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#something-is-refused-or-waits'
+          summary: 'The certificate of cluster {{ $labels.namespace }}/{{ $labels.name }} expires soon or is invalid: {{ $labels.reason }}'
+          description: 'Put a valid certificate into its Secret, or check its issuer.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
       - alert: RivvenRetentionOff
         expr: 'max by (namespace, name, reason) (rivven_operator_condition{type="RetentionEnforced"}) == 1'
         for: 1h
         labels:
           severity: info
         annotations:
-          summary: 'Old records of cluster {{ $labels.namespace }}/{{ $labels.name }} do not free their disk: {{ $labels.reason }}'
-          description: 'Its volumes fill. The condition RetentionEnforced says what to set.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-disk-fills'
+          summary: 'Retention frees no disk space in cluster {{ $labels.namespace }}/{{ $labels.name }}: {{ $labels.reason }}'
+          description: 'Its volumes will fill up. The condition RetentionEnforced says what to do.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#a-disk-is-full'
       - alert: RivvenRestartAdvised
         expr: 'max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"}) == 1'
         for: 1h
         labels:
           severity: info
         annotations:
-          summary: 'The brokers of cluster {{ $labels.namespace }}/{{ $labels.name }} lack something that a restart brings'
-          description: 'Restart them when it suits. The condition RestartAdvised says what they risk until then.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#a-restart-is-advised'
+          summary: 'The brokers of cluster {{ $labels.namespace }}/{{ $labels.name }} need a restart to get a fix'
+          description: 'Restart them when convenient. The condition RestartAdvised names the risk until then.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#something-is-not-ready'
   - name: rivven-operator
     rules:
       - alert: RivvenOperatorDown
@@ -199,9 +199,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'No Rivven operator is at work, or Prometheus does not reach it'
-          description: 'Brokers go on, but nobody repairs them, and all other alerts of Rivven are silent. See the pods of the operator.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+          summary: 'No Rivven operator is active, or Prometheus cannot scrape it'
+          description: 'Brokers keep running, but nothing is repaired and no other Rivven alert can fire. Check the operator pods.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
       - alert: RivvenOperatorBlind
         expr: 'max by (namespace, kind) (rivven_operator_blind) == 1'
         for: 10m
@@ -209,23 +209,23 @@ groups:
           severity: warning
         annotations:
           summary: 'The Rivven operator cannot read {{ $labels.kind }} objects in namespace {{ $labels.namespace }}'
-          description: 'It does nothing that depends on them. It lacks a permission, or the API server does not answer.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+          description: 'Work that depends on them is on hold. A permission is missing, or the API server does not answer.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
       - alert: RivvenOperatorFailing
         expr: 'sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m])) > 10'
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: 'The Rivven operator often fails with {{ $labels.kind }} objects: {{ $labels.category }}'
-          description: 'It tries again by itself. Its log names the objects and the errors.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+          summary: 'The Rivven operator keeps failing to reconcile {{ $labels.kind }} objects: {{ $labels.category }}'
+          description: 'It retries automatically. Its log names the objects and the errors.'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'
       - alert: RivvenOperatorBug
         expr: 'max by (kind, from, to) (rivven_operator_illegal_transitions_total) > 0'
         for: 0m
         labels:
           severity: info
         annotations:
-          summary: 'The Rivven operator refused a change of phase of a {{ $labels.kind }} from {{ $labels.from }} to {{ $labels.to }}'
+          summary: 'The Rivven operator refused a phase transition of a {{ $labels.kind }} from {{ $labels.from }} to {{ $labels.to }}'
           description: 'This is a bug. Report it, with the log of the operator.'
-          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/monitoring.md#the-operator-is-down'
+          runbook_url: 'https://github.com/hupe1980/rivven-operator/blob/main/docs/on-call.md#the-operator-is-down'

@@ -1,9 +1,34 @@
 //! Runs commands as a user does.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
 use crate::{Place, variable};
+
+/// Returns the `N` code blocks between a heading of a page and the next one. Another number is an
+/// error, so that a new block does not stay untested.
+pub fn blocks<const N: usize>(page: &str, heading: &str) -> Result<[String; N]> {
+    let text = std::fs::read_to_string(format!("{}/{page}", variable("RIVVEN_E2E_ROOT")?))?;
+    let (_, rest) = text
+        .split_once(&format!("## {heading}\n"))
+        .with_context(|| format!("{page} has no heading {heading:?}"))?;
+    let section = rest.split("\n##").next().unwrap_or(rest);
+    let blocks = section
+        .split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(|block| Some(block.split_once('\n')?.1.trim_end().to_owned()));
+    blocks
+        .collect::<Vec<_>>()
+        .try_into()
+        .ok()
+        .with_context(|| format!("{heading:?} in {page} does not have {N} code blocks"))
+}
+
+/// Returns the commands of a section of the on-call page, for the cluster `x`.
+pub fn on_call<const N: usize>(heading: &str) -> Result<[String; N]> {
+    Ok(blocks("docs/on-call.md", heading)?.map(|block| block.replace("NAME", "x")))
+}
 
 impl Place {
     /// Runs shell commands with `kubectl` and its plugin in this namespace, and returns their output.

@@ -6,7 +6,7 @@
 
 pub mod audit;
 pub mod broker;
-mod commands;
+pub mod commands;
 pub mod exchange;
 pub mod load;
 pub mod operator;

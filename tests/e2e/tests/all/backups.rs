@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, ListParams, LogParams, Patch, PatchParams, PostParams};
 use kube::{Resource, ResourceExt};
 use rivven_client::Client;
+use rivven_e2e::commands::blocks;
 use rivven_e2e::{Place, variable, wait};
 use rivven_operator::api::{Phase, RivvenBackup, RivvenBackupStatus, RivvenRestore};
 use serde_json::{Value, json};
@@ -48,15 +49,9 @@ async fn run(place: &Place, name: &str, template: &JobTemplateSpec) -> Result<St
 
 /// The commands of the plugin's manual, with the name that the backup has here.
 async fn as_the_manual_says(place: &Place) -> Result<()> {
-    let manual = std::fs::read_to_string(format!(
-        "{}/docs/kubectl-rivven.md",
-        variable("RIVVEN_E2E_ROOT")?
-    ))?;
-    let (_, block) = manual
-        .split_once("## Backups\n\n```sh\n")
-        .context("the commands")?;
+    let [block] = blocks("docs/kubectl-rivven.md", "Backups")?;
     let mut last = String::new();
-    for line in block.lines().take_while(|line| *line != "```") {
+    for line in block.lines() {
         let mut words = line.split(' ').skip(2).collect::<Vec<_>>();
         if let Some(name) = words.get_mut(1) {
             *name = "quickstart";
@@ -150,22 +145,10 @@ async fn archive_outlives_the_backup() -> Result<()> {
 /// By the steps of the page, but for the place of the archive: every record, timestamp and header comes
 /// back, and so do the offsets of groups.
 async fn begins_with_it(place: &Place, connection: &mut Client) -> Result<()> {
-    let page = std::fs::read_to_string(format!(
-        "{}/docs/disaster-recovery.md",
-        variable("RIVVEN_E2E_ROOT")?
-    ))?;
-    let blocks = |language: &str| -> Vec<String> {
-        let begin = format!("   ```{language}\n");
-        let blocks = page.split(&begin).skip(1);
-        let lines = blocks.filter_map(|rest| rest.split("   ```").next());
-        lines.map(|block| block.replace("\n   ", "\n")).collect()
-    };
-    let [delete, ready, topics] = &blocks("bash")[..] else {
-        anyhow::bail!("the page has other steps");
-    };
+    let [delete, manifest, ready, topics, confirm] =
+        &blocks("docs/backup.md", "Recover from a disaster")?;
     place.shell(delete).await?;
-    let manifest = blocks("yaml").pop().context("the manifest")?;
-    let mut spec = serde_saphyr::from_str::<Value>(manifest.trim_start())?["spec"].take();
+    let mut spec = serde_saphyr::from_str::<Value>(manifest)?["spec"].take();
     spec["restoreFrom"]["source"] = json!({ "url": "file:///quickstart", "claimName": "backups" });
     place.cluster("orders", spec).await?;
     place.shell(ready).await?;
@@ -187,6 +170,7 @@ async fn begins_with_it(place: &Place, connection: &mut Client) -> Result<()> {
     let topic = place.topic_is("orders", Phase::Ready).await?;
     let config = topic.status.context("a status")?.config;
     ensure!(config["retention.ms"] == "3600000", "{config:?}");
+    place.shell(confirm).await?;
     Ok(())
 }
 

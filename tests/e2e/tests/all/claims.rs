@@ -1,11 +1,11 @@
 //! A volume claim that is deleted by mistake: the operator keeps its broker running, and the way
-//! out in `docs/operations.md` brings every record back.
+//! out in `docs/on-call.md` brings every record back.
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::api::{DeleteParams, Patch, PatchParams};
-use kube::{Api, ResourceExt};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+use kube::api::DeleteParams;
+use rivven_e2e::commands::on_call;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::Phase;
 use serde_json::json;
@@ -46,54 +46,12 @@ async fn a_claim_that_was_deleted_by_mistake_loses_nothing() -> Result<()> {
     .await?;
     ensure!(place.pods("x").await? == before, "the broker was stopped");
 
-    // As it is written in docs/operations.md.
-    let volumes = Api::<PersistentVolume>::all(place.client.clone());
     let volume = claim
         .spec
         .and_then(|spec| spec.volume_name)
         .context("a volume")?;
-    let patch = |spec| Patch::Merge(json!({ "spec": spec }));
-    volumes
-        .patch(
-            &volume,
-            &PatchParams::default(),
-            &patch(json!({ "persistentVolumeReclaimPolicy": "Retain" })),
-        )
-        .await?;
-    place.change("x", json!({ "paused": true })).await?;
-    place
-        .api::<StatefulSet>()
-        .delete("rivven-x", &DeleteParams::orphan())
-        .await?;
-    wait::until("the StatefulSet gone", || async {
-        Ok(place
-            .api::<StatefulSet>()
-            .get_opt("rivven-x")
-            .await?
-            .is_none()
-            .then_some(()))
-    })
-    .await?;
-    place
-        .api::<Pod>()
-        .delete("rivven-x-0", &DeleteParams::default())
-        .await?;
-    wait::until("the claim gone", || async {
-        Ok(claims
-            .get_opt("data-rivven-x-0")
-            .await?
-            .is_none()
-            .then_some(()))
-    })
-    .await?;
-    volumes
-        .patch(
-            &volume,
-            &PatchParams::default(),
-            &patch(json!({ "claimRef": { "uid": null, "resourceVersion": null } })),
-        )
-        .await?;
-    place.change("x", json!({ "paused": false })).await?;
+    let [rescue] = on_call("A volume claim was deleted")?;
+    place.shell(&rescue).await?;
 
     place.as_wanted("x").await?;
     let now = claims.get("data-rivven-x-0").await?;
@@ -108,12 +66,9 @@ async fn a_claim_that_was_deleted_by_mistake_loses_nothing() -> Result<()> {
         read.len()
     );
     ensure!(read == sent, "{read:?}");
-    volumes
-        .patch(
-            &volume,
-            &PatchParams::default(),
-            &patch(json!({ "persistentVolumeReclaimPolicy": "Delete" })),
-        )
+    let policy = json!({ "spec": { "persistentVolumeReclaimPolicy": "Delete" } });
+    place
+        .shell(&format!("kubectl patch pv {volume} -p '{policy}'"))
         .await?;
     place.done().await
 }

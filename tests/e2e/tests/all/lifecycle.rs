@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service}
 use kube::ResourceExt;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::watcher;
+use rivven_e2e::commands::on_call;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{Phase, RivvenCluster, RivvenTopic};
 use serde_json::json;
@@ -379,6 +380,16 @@ async fn a_killed_broker_is_seen_and_heals() -> Result<()> {
     let place = Place::new("heal").await?;
     place.cluster("h", json!({})).await?;
     place.cluster_is("h", Phase::Ready).await?;
+    // Other tests need the node, so only its pod is deleted, as Kubernetes would do next.
+    let [find, delete] = on_call("A node is lost")?;
+    let find = find.replace("rivven-x", "rivven-h");
+    ensure!(
+        !delete.contains(['\n', '#', ';']),
+        "--dry-run must apply to all of {delete}"
+    );
+    place
+        .shell(&format!("{find}\n{delete} --dry-run=server"))
+        .await?;
     let (seen, watch) = phases(&place, "h");
     wait::until("the watch sees Ready", || async {
         Ok(seen.lock().unwrap().contains(&Phase::Ready).then_some(()))

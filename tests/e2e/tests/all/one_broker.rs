@@ -1,9 +1,10 @@
 //! The released broker loses its volume, fills its disk and gets a wrong version. The commands in the
-//! status are run as they stand there.
+//! status and on the on-call page are run as they are written.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use rivven_e2e::commands::{blocks, on_call};
 use rivven_e2e::{Place, variable, wait};
 use rivven_operator::api::{Phase, RivvenBackup};
 use serde_json::json;
@@ -41,6 +42,11 @@ fn command<'a>(message: &'a str, begins: &str) -> Result<&'a str> {
     Ok(rest.split(['(', ';']).next().unwrap_or(rest).trim())
 }
 
+/// Returns a command of the message without its namespace, as the on-call page writes it.
+fn suggested(place: &Place, message: &str, begins: &str) -> Result<String> {
+    Ok(command(message, begins)?.replace(&format!(" -n {}", place.namespace), ""))
+}
+
 async fn publish(place: &Place, topic: &str, value: &'static str) -> Result<()> {
     let mut broker = place.connect("rivven-x-0").await?;
     broker
@@ -72,11 +78,8 @@ async fn lost_records_are_restored_beside_those_that_were_written_since() -> Res
         "the canary is not saved"
     );
 
-    run(
-        &place,
-        "kubectl delete pvc/data-rivven-x-0 pod/rivven-x-0 --wait=false",
-    )
-    .await?;
+    let [_, lose, _, _] = blocks("docs/backup.md", "Rebuild a lost volume")?;
+    place.shell(&lose.replace("orders", "x")).await?;
     let message = reported(&place, "RecordsGone").await?;
     ensure!(
         place
@@ -99,14 +102,21 @@ async fn lost_records_are_restored_beside_those_that_were_written_since() -> Res
     place.operator()?.kill().await?;
     place.operator()?.leading().await?;
 
-    let restore = command(&message, "kubectl rivven restore")?;
-    run(
-        &place,
-        &format!("{restore} --rename orders=orders-restored"),
-    )
-    .await?;
+    // The status has the page's commands, with the names filled in.
+    let [restore, confirm] = on_call("Records are lost")?;
+    let restore = restore
+        .replace("BACKUP", "quickstart")
+        .replace("--point POINT", command(&message, "--point")?);
+    ensure!(
+        restore.starts_with(&suggested(&place, &message, "kubectl rivven restore")?)
+            && confirm == suggested(&place, &message, "kubectl annotate")?,
+        "{message}"
+    );
+    place
+        .shell(&restore.replace("OLD=NEW", "orders=orders-restored"))
+        .await?;
     ensure!(reported(&place, "RecordsGone").await? == message);
-    run(&place, command(&message, "kubectl annotate")?).await?;
+    place.shell(&confirm).await?;
     run(&place, command(&protected, "kubectl annotate")?).await?;
     place.as_wanted("x").await?;
     backup_says("AsWanted").await?;
@@ -152,10 +162,18 @@ async fn a_full_disk_is_reported_and_its_repair_waits_for_no_window() -> Result<
     println!("reported {:.1?} after the disk was full", full.elapsed());
     ensure!(message.contains("No space left"), "{message}");
 
+    let [first] = on_call("First commands")?;
+    for line in first.lines() {
+        // The plugin's exit code reports the fault.
+        let printed = place.shell(&format!("{line} || true")).await?;
+        ensure!(printed.contains("WritesRefused"), "{line}: {printed}");
+    }
+    let [look] = on_call("No records are accepted")?;
+    place.shell(&look).await?;
+
     let before = place.pods("x").await?;
-    place
-        .change("x", json!({ "storage": { "size": "640Mi" } }))
-        .await?;
+    let [grow, restart] = on_call("A disk is full")?;
+    place.shell(&grow.replace("SIZE", "640Mi")).await?;
     place.restarted("x", &before).await?;
     publish(&place, "orders", "after").await?;
 
@@ -166,7 +184,11 @@ async fn a_full_disk_is_reported_and_its_repair_waits_for_no_window() -> Result<
             .contains("window opens at")
     );
     let message = reported(&place, "OutsideMaintenanceWindow").await?;
-    run(&place, command(&message, "kubectl rivven restart")?).await?;
+    ensure!(
+        suggested(&place, &message, "kubectl rivven restart")? == restart,
+        "{message}"
+    );
+    place.shell(&restart).await?;
     place.restarted("x", &before).await?;
     ensure!(place.records("rivven-x-0", "orders").await?.len() == acknowledged + 1);
     place.done().await

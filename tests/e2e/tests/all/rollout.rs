@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams};
+use rivven_e2e::commands::on_call;
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
@@ -65,8 +66,15 @@ async fn a_broken_image_takes_one_broker_and_setting_it_back_heals() -> Result<(
         served.reason,
         served.message
     );
+    let [look, revert] = on_call("A rollout has stopped")?;
+    let printed = place.shell(&look).await?;
+    ensure!(printed.contains("RolloutHalted"), "{printed}");
     place
-        .change("x", json!({ "image": "localhost/rivven-test-broker" }))
+        .shell(
+            &revert
+                .replace("IMAGE", "localhost/rivven-test-broker")
+                .replace("VERSION", "0.1.0"),
+        )
         .await?;
     wait::until("as wanted", || async {
         let status = place.status("x").await?;

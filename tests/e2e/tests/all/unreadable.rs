@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::api::{DeleteParams, GetParams, LogParams, PostParams};
 use kube::core::Request;
 use kube::{Api, ResourceExt};
+use rivven_e2e::commands::on_call;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::Phase;
 use serde_json::{Value, json};
@@ -34,6 +35,22 @@ pub(crate) async fn make(place: &Place) -> Result<()> {
         connects(place).create(&PostParams::default(), nested().to_string().into_bytes())?;
     place.client.request_text(create).await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn the_on_call_page_removes_finalizers_without_an_operator() -> Result<()> {
+    let place = Place::bare("finalizers", "restricted").await?;
+    place.topic("orders", "x", json!({})).await?;
+    let held = json!({ "metadata": { "finalizers": ["example.com/held"] } });
+    place.shell(&format!("kubectl patch rivventopic orders --type merge -p '{held}'; kubectl delete rivventopic orders --wait=false")).await?;
+    let [release] = on_call("A namespace is not deleted")?;
+    place
+        .shell(&release.replace("team-b", &place.namespace))
+        .await?;
+    place
+        .shell("kubectl wait rivventopic/orders --for=delete --timeout=3m")
+        .await?;
+    place.done().await
 }
 
 #[tokio::test]

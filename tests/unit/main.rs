@@ -16,6 +16,7 @@ mod api_schema;
 mod backup_render;
 mod connect_config;
 mod connect_render;
+mod documents;
 mod imports;
 mod process_chart;
 mod process_cli;

@@ -83,7 +83,7 @@ reasons! {
     /// A replica does not hold every acknowledged record yet.
     ReplicaOutOfSync => "Wait; if it persists, see the log of the broker that is behind, and its disk.",
     /// The operator cannot read an object that it needs.
-    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names: see docs/install.md.",
+    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names, or see docs/install.md#namespaces-that-cannot-be-read.",
     /// The object is being deleted.
     Deleting => "Wait; the message names what is deleted next.",
 
@@ -159,7 +159,7 @@ reasons! {
     /// `storage.autoExpand.max` allows.
     VolumesAtMaximum => "Raise `storage.autoExpand.max`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
     /// Volume usage could not be read from the kubelet.
-    VolumeFiguresMissing => "Fix what the message names: see docs/clusters.md.",
+    VolumeFiguresMissing => "Fix what the message names: see docs/clusters.md#expand-the-volume.",
     /// Partition leadership is moving away from a broker that is about to restart.
     HandingOver => "Wait.",
     /// A disruption budget blocks the eviction of a broker.
@@ -295,7 +295,7 @@ reasons! {
 
     /// No record is ever deleted, because this broker version does not enforce retention and
     /// `storage.deleteExpired` is not set.
-    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/clusters.md.",
+    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/clusters.md#retention.",
     /// Expired records could not be found or deleted.
     ExpiryFailed => "See the message; the operator retries.",
     /// Deleting expired records frees little space: only whole segments are freed, and they are
@@ -339,7 +339,7 @@ reasons! {
     /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
     PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
-    SinkLosesRecords => "Keep the records in their topics, and see docs/connectors.md.",
+    SinkLosesRecords => "Keep the records in their topics, and see docs/connectors.md#sinks-that-lose-records.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
     ReplicationSlotKept => "The slot holds back WAL until the source returns. Otherwise drop it with `SELECT pg_drop_replication_slot('NAME')`, or the database's disk fills.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.

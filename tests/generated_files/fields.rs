@@ -147,6 +147,7 @@ fn restarts(field: &Field<'_>) -> String {
         "resources" => "only if CPU and memory cannot be resized in place",
         // These stop brokers without a change of the pod template.
         "storage.size" | "storage.autoExpand" => "0.0.22 stops while its volume grows",
+        "config" => "see each field",
         "stopped" => "stops or starts them",
         path if changes_pod_template(path) => "yes",
         _ => "",

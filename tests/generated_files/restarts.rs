@@ -27,7 +27,10 @@ const POD_TEMPLATE_FIELDS: &[&str] = &[
 
 /// Whether a change of the field at `path`, such as `config.logLevel`, changes the pod template.
 pub fn changes_pod_template(path: &str) -> bool {
-    path.split(['.', '['])
-        .next()
-        .is_some_and(|field| POD_TEMPLATE_FIELDS.contains(&field))
+    // The retention settings are only in the ConfigMap.
+    !path.starts_with("config.logRetention")
+        && path
+            .split(['.', '['])
+            .next()
+            .is_some_and(|field| POD_TEMPLATE_FIELDS.contains(&field))
 }

@@ -11,6 +11,11 @@ use rivven_operator::cluster::render::{Generation, Input, template};
 use rivven_operator::k8s::compare::hash;
 use serde_json::{Value, json};
 
+#[path = "../generated_files/restarts.rs"]
+mod restarts;
+
+use restarts::changes_pod_template;
+
 fn spec(changes: &[(&str, Value)]) -> Result<RivvenClusterSpec, serde_json::Error> {
     let mut spec = json!({
         "replicas": 3,
@@ -50,82 +55,65 @@ fn pods_of(generation: Generation, spec: &RivvenClusterSpec, restarted_at: Optio
     template(generation, &input)
 }
 
-/// Each field with a change of it, and whether brokers restart for it.
-fn fields() -> Vec<(&'static str, Value, bool)> {
+/// Each field with a change of it.
+fn fields() -> Vec<(&'static str, Value)> {
     vec![
-        ("replicas", json!(5), false),
-        ("version", json!("0.2.0"), true),
-        ("image", json!("registry.example/rivven"), true),
-        ("imagePullPolicy", json!("Always"), true),
-        ("imagePullSecrets", json!([{ "name": "pull" }]), true),
-        ("storage.size", json!("20Gi"), false),
-        ("storage.reclaimPolicy", json!("Delete"), false),
-        ("storage.autoExpand", json!({ "max": "20Gi" }), false),
-        ("storage.scaleInPolicy", json!("Retain"), false),
-        ("resources", json!({ "requests": { "cpu": "1" } }), true),
-        ("config.logLevel", json!("debug"), true),
-        ("config.minInsyncReplicas", json!(1), true),
-        ("metrics.enabled", json!(false), false),
-        ("metrics.serviceMonitor", json!(true), false),
+        ("replicas", json!(5)),
+        ("version", json!("0.2.0")),
+        ("image", json!("registry.example/rivven")),
+        ("imagePullPolicy", json!("Always")),
+        ("imagePullSecrets", json!([{ "name": "pull" }])),
+        ("storage.size", json!("20Gi")),
+        ("storage.reclaimPolicy", json!("Delete")),
+        ("storage.autoExpand", json!({ "max": "20Gi" })),
+        ("storage.scaleInPolicy", json!("Retain")),
+        ("resources", json!({ "requests": { "cpu": "1" } })),
+        ("config.logLevel", json!("debug")),
+        ("config.minInsyncReplicas", json!(1)),
+        ("metrics.enabled", json!(false)),
+        ("metrics.serviceMonitor", json!(true)),
         (
             "inheritedMetadata",
             json!({ "labels": { "team": "a" }, "annotations": { "a": "b" } }),
-            true,
         ),
-        ("ipFamilyPolicy", json!("PreferDualStack"), true),
-        ("affinity", json!({ "nodeAffinity": {} }), true),
+        ("ipFamilyPolicy", json!("PreferDualStack")),
+        ("affinity", json!({ "nodeAffinity": {} })),
         (
             "topologySpreadConstraints",
             json!([{ "maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule" }]),
-            true,
         ),
-        (
-            "tolerations",
-            json!([{ "key": "k", "operator": "Exists" }]),
-            true,
-        ),
-        ("nodeSelector", json!({ "disk": "ssd" }), true),
-        ("priorityClassName", json!("high"), true),
-        ("podAnnotations", json!({ "a": "b" }), true),
-        ("podLabels", json!({ "a": "b" }), true),
-        ("serviceAccountName", json!("sa"), true),
-        ("env", json!([{ "name": "TZ", "value": "UTC" }]), true),
-        ("terminationGracePeriodSeconds", json!(90), true),
-        ("securityContext.runAsUser", json!(1000), true),
-        ("securityContext.assignedByPlatform", json!(true), true),
-        (
-            "tls",
-            json!({ "enabled": true, "certSecretName": "x" }),
-            true,
-        ),
-        ("paused", json!(true), false),
-        ("minReadySeconds", json!(30), false),
+        ("tolerations", json!([{ "key": "k", "operator": "Exists" }])),
+        ("nodeSelector", json!({ "disk": "ssd" })),
+        ("priorityClassName", json!("high")),
+        ("podAnnotations", json!({ "a": "b" })),
+        ("podLabels", json!({ "a": "b" })),
+        ("serviceAccountName", json!("sa")),
+        ("env", json!([{ "name": "TZ", "value": "UTC" }])),
+        ("terminationGracePeriodSeconds", json!(90)),
+        ("securityContext.runAsUser", json!(1000)),
+        ("securityContext.assignedByPlatform", json!(true)),
+        ("tls", json!({ "enabled": true, "certSecretName": "x" })),
+        ("paused", json!(true)),
+        ("minReadySeconds", json!(30)),
         (
             "maintenanceWindows",
             json!([{ "schedule": "0 2 * * *", "durationMinutes": 60 }]),
-            false,
         ),
-        ("allowedNamespaces", json!(["*"]), false),
-        ("networkPolicy.enabled", json!(false), false),
-        ("networkPolicy.clientsFrom", json!(["team-b"]), false),
-        ("networkPolicy.ingressFrom", json!(["ingress-nginx"]), false),
+        ("allowedNamespaces", json!(["*"])),
+        ("networkPolicy.enabled", json!(false)),
+        ("networkPolicy.clientsFrom", json!(["team-b"])),
+        ("networkPolicy.ingressFrom", json!(["ingress-nginx"])),
         (
             "externalAccess",
             json!({ "type": "LoadBalancer", "annotations": { "a": "b" } }),
-            false,
         ),
-        ("ingress", json!({ "host": "x.example" }), false),
-        (
-            "auth",
-            json!({ "enabled": true, "mechanism": "mtls" }),
-            true,
-        ),
+        ("ingress", json!({ "host": "x.example" })),
+        ("auth", json!({ "enabled": true, "mechanism": "mtls" })),
         (
             "restoreFrom",
             json!({ "source": { "url": "s3://archive/x" } }),
-            false,
         ),
-        ("rebalance", json!(true), false),
+        ("rebalance", json!(true)),
     ]
 }
 
@@ -133,21 +121,41 @@ fn fields() -> Vec<(&'static str, Value, bool)> {
 fn brokers_restart_for_what_they_read_and_for_nothing_else() {
     let before = pods(&spec(&[]).unwrap(), None);
     let mut wrong = Vec::new();
-    for (path, value, restarts) in fields() {
+    for (path, value) in fields() {
         let after = pods(&spec(&[(path, value)]).unwrap(), None);
-        if (after != before) != restarts {
+        if (after != before) != changes_pod_template(path) {
             wrong.push(format!("{path}: restarts brokers: {}", after != before));
         }
     }
     assert_eq!(wrong, Vec::<String>::new());
     let total = fields().len();
-    let restarts = fields().iter().filter(|(.., restarts)| *restarts).count();
+    let restarts = fields()
+        .iter()
+        .filter(|(path, _)| changes_pod_template(path))
+        .count();
     println!("of {total} changes, {restarts} restart brokers");
     assert_ne!(
         pods(&spec(&[]).unwrap(), Some("now")),
         before,
         "asked for by annotation"
     );
+}
+
+#[test]
+fn each_numeric_setting_restarts_brokers_as_the_reference_says() {
+    let before = spec(&[]).unwrap();
+    for (name, value) in json!(before.config).as_object().unwrap() {
+        let Some(number) = value.as_i64() else {
+            continue;
+        };
+        let path = format!("config.{name}");
+        let after = spec(&[(&path, json!(number + 1))]).unwrap();
+        assert_eq!(
+            pods(&after, None) != pods(&before, None),
+            changes_pod_template(&path),
+            "{path}"
+        );
+    }
 }
 
 /// Oracle 15. What an upgrade of the operator renders of a spec that nobody changed is what the
@@ -171,7 +179,7 @@ fn an_upgrade_of_the_operator_restarts_no_broker() {
         };
         line("a released broker", &alone);
         line("three brokers", &spec(&[]).unwrap());
-        for (path, value, _) in fields() {
+        for (path, value) in fields() {
             line(path, &spec(&[(path, value)]).unwrap());
         }
     }

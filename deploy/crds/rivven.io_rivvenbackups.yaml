@@ -914,8 +914,8 @@ spec:
                   intervalSeconds:
                     default: 5
                     description: >-
-                      Seconds between two uploads. A lost disk loses the records of this time and of
-                      one upload.
+                      Seconds between uploads. If the disk is lost, so are the records of up to one
+                      interval plus the duration of one upload.
                     format: uint32
                     maximum: 60.0
                     minimum: 1.0
@@ -937,7 +937,7 @@ spec:
                     nullable: true
                     type: string
                   url:
-                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own."
+                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
                     maxLength: 1024
                     minLength: 1
                     type: string
@@ -955,29 +955,29 @@ spec:
                 - message: "url must have neither credentials nor options: put them into the Secret that secretName names"
                   rule: "!self.url.contains('@') && !self.url.contains('?') && !self.url.contains('#')"
                 - message: >-
-                    claimName goes with file:///PATH, which is a folder of the claim, and with
-                    nothing else
+                    claimName is required with file:///PATH, a folder on that claim, and not
+                    allowed with other URLs
                   rule: self.url.startsWith('file:') == has(self.claimName)
               inheritedMetadata:
-                description: "Labels and annotations of the Jobs and their pods, for policies that ask for them. A pod never ends beside a sidecar: `sidecar.istio.io/inject: \"false\"` keeps that of Istio away."
+                description: "Labels and annotations of the Jobs and their pods. A sidecar keeps a Job from completing: disable Istio's with `sidecar.istio.io/inject: \"false\"`."
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, beside the operator's own.
+                    description: Annotations, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels, beside the operator's own.
+                    description: Labels, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
                   rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
-                - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               nodeSelector:
                 additionalProperties:
@@ -1112,14 +1112,14 @@ spec:
                 description: "Which restore points are kept. Default: all."
                 properties:
                   keepDays:
-                    description: Those of so many days.
+                    description: Keep restore points for this many days.
                     format: uint32
                     maximum: 36500.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   keepLast:
-                    description: So many, the newest.
+                    description: Keep this many of the newest restore points.
                     format: uint32
                     maximum: 100000.0
                     minimum: 1.0
@@ -1127,7 +1127,7 @@ spec:
                     type: integer
                 type: object
               schedule:
-                description: "When backups are made, as a cron expression of five fields. The first one is made at once. Default: no other follows."
+                description: "When backups run, as a cron expression of five fields. The first one runs at once. Default: one backup only."
                 maxLength: 100
                 minLength: 1
                 nullable: true
@@ -1158,14 +1158,14 @@ spec:
                 type: object
               serviceAccountName:
                 description: >-
-                  Service account of the pods, for clouds that give access by it. Its token is
-                  not mounted; those of clouds are, where their webhooks do it.
+                  Service account of the pods, for cloud workload identity. The Kubernetes token
+                  is not mounted. Cloud identity tokens are, if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
                 type: string
               suspend:
-                description: Begin no more backups. One that is under way goes on.
+                description: Start no more backups. A running backup continues.
                 type: boolean
               timeZone:
                 default: Etc/UTC
@@ -1221,7 +1221,7 @@ spec:
                 description: "Which topics are saved. Default: all."
                 properties:
                   exclude:
-                    description: Not these topics.
+                    description: Topics to exclude. `*` matches any text.
                     items:
                       maxLength: 255
                       minLength: 1
@@ -1230,7 +1230,7 @@ spec:
                     maxItems: 100
                     type: array
                   include:
-                    description: Only these topics.
+                    description: Topics to include. `*` matches any text.
                     items:
                       maxLength: 255
                       minLength: 1
@@ -1244,12 +1244,12 @@ spec:
             - destination
             type: object
             x-kubernetes-validations:
-            - message: "clusterRef cannot change: each cluster needs an archive of its own; create another RivvenBackup"
+            - message: "clusterRef cannot change: each cluster needs its own archive; create another RivvenBackup"
               rule: self.clusterRef == oldSelf.clusterRef
           status:
             default:
               observedGeneration: -1
-            description: What was observed of backups.
+            description: The observed state of backups.
             nullable: true
             properties:
               blockedBy:
@@ -1259,28 +1259,28 @@ spec:
                   properties:
                     message:
                       default: ""
-                      description: What is waited for, for a person.
+                      description: Human-readable explanation of what the step waits for.
                       type: string
                     "on":
                       description: The broker, claim or object concerned.
                       nullable: true
                       type: string
                     reason:
-                      description: Reason code of the guard that holds the step back.
+                      description: Machine-readable reason why the step is blocked.
                       type: string
                   required:
                   - reason
                   type: object
                 type: array
               bytes:
-                description: Size of their files.
+                description: Size of the last backup's files, in bytes.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               conditions:
-                description: Current conditions; the reference of reasons says what each means.
+                description: "Current conditions: see docs/reference/conditions.md."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -1333,7 +1333,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               gaps:
-                description: Records that it lacks, as the broker has lost them.
+                description: Records that the last backup lacks because the broker lost them.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0
@@ -1345,28 +1345,28 @@ spec:
                 nullable: true
                 type: string
               lastSuccess:
-                description: When the last backup that succeeded ended.
+                description: When the last successful backup finished.
                 format: date-time
                 nullable: true
                 type: string
               message:
-                description: Why, for a person.
+                description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
               next:
-                description: When the next one begins.
+                description: When the next backup starts.
                 format: date-time
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status is about.
+                description: The generation of the spec that this status describes.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
                 nullable: true
                 type: integer
               phase:
-                description: Where an object is in its life.
+                description: The lifecycle phase of the object.
                 enum:
                 - Pending
                 - Provisioning
@@ -1378,11 +1378,11 @@ spec:
                 nullable: true
                 type: string
               progress:
-                description: How much the backup that is under way has saved, such as `42%`.
+                description: Progress of the running backup, such as `42%`.
                 nullable: true
                 type: string
               reason:
-                description: Why, as a code.
+                description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
               records:
@@ -1403,8 +1403,8 @@ spec:
                 additionalProperties:
                   type: string
                 description: >-
-                  A copy of the annotations that the operator needs, for when somebody replaces
-                  the object.
+                  A copy of the annotations that the operator needs, in case the object is
+                  replaced.
                 type: object
             type: object
         required:
@@ -1412,9 +1412,9 @@ spec:
         title: RivvenBackup
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name must have no dot: the names of pods are made from it"
+        - message: "metadata.name must have no dot: the names of pods are derived from it"
           rule: "!self.metadata.name.contains('.')"
-        - message: "metadata.name must have at most 38 characters: the name of a CronJob is made from it"
+        - message: "metadata.name must have at most 38 characters: the name of a CronJob is derived from it"
           rule: self.metadata.name.size() <= 38
     served: true
     storage: true

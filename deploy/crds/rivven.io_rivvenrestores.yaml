@@ -45,10 +45,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Writes saved records into a RivvenCluster that runs, once.
+        description: A one-time restore of saved records into a running RivvenCluster.
         properties:
           spec:
-            description: Writes saved records into a RivvenCluster that runs, once.
+            description: A one-time restore of saved records into a running RivvenCluster.
             properties:
               affinity:
                 description: "Affinity of the pods. Default: the node affinity of the cluster."
@@ -906,28 +906,28 @@ spec:
                 - name
                 type: object
               dryRun:
-                description: Only tell what would be written. Set to false, it is written.
+                description: Only report what would be written. Set it to false afterwards to restore.
                 type: boolean
               inheritedMetadata:
-                description: Labels and annotations of the Job and its pods, for policies that ask for them.
+                description: Labels and annotations of the Job and its pods.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, beside the operator's own.
+                    description: Annotations, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels, beside the operator's own.
+                    description: Labels, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
                   rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
-                - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               nodeSelector:
                 additionalProperties:
@@ -951,7 +951,7 @@ spec:
               rename:
                 additionalProperties:
                   type: string
-                description: New names of topics, by their saved ones.
+                description: Maps saved topic names to new names.
                 maxProperties: 100
                 type: object
               resources:
@@ -1096,8 +1096,8 @@ spec:
                 type: object
               serviceAccountName:
                 description: >-
-                  Service account of the pods, for clouds that give access by it. Its token is
-                  not mounted; those of clouds are, where their webhooks do it.
+                  Service account of the pods, for cloud workload identity. The Kubernetes token
+                  is not mounted. Cloud identity tokens are, if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1118,7 +1118,7 @@ spec:
                     nullable: true
                     type: string
                   url:
-                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own."
+                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
                     maxLength: 1024
                     minLength: 1
                     type: string
@@ -1136,8 +1136,8 @@ spec:
                 - message: "url must have neither credentials nor options: put them into the Secret that secretName names"
                   rule: "!self.url.contains('@') && !self.url.contains('?') && !self.url.contains('#')"
                 - message: >-
-                    claimName goes with file:///PATH, which is a folder of the claim, and with
-                    nothing else
+                    claimName is required with file:///PATH, a folder on that claim, and not
+                    allowed with other URLs
                   rule: self.url.startsWith('file:') == has(self.claimName)
               tolerations:
                 description: "Taints that the pods tolerate. Default: those of the cluster."
@@ -1187,7 +1187,7 @@ spec:
                 description: "Which topics are restored, by their saved names. Default: all."
                 properties:
                   exclude:
-                    description: Not these topics.
+                    description: Topics to exclude. `*` matches any text.
                     items:
                       maxLength: 255
                       minLength: 1
@@ -1196,7 +1196,7 @@ spec:
                     maxItems: 100
                     type: array
                   include:
-                    description: Only these topics.
+                    description: Topics to include. `*` matches any text.
                     items:
                       maxLength: 255
                       minLength: 1
@@ -1220,7 +1220,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What was observed of a restore.
+            description: The observed state of a restore.
             nullable: true
             properties:
               blockedBy:
@@ -1230,21 +1230,21 @@ spec:
                   properties:
                     message:
                       default: ""
-                      description: What is waited for, for a person.
+                      description: Human-readable explanation of what the step waits for.
                       type: string
                     "on":
                       description: The broker, claim or object concerned.
                       nullable: true
                       type: string
                     reason:
-                      description: Reason code of the guard that holds the step back.
+                      description: Machine-readable reason why the step is blocked.
                       type: string
                   required:
                   - reason
                   type: object
                 type: array
               conditions:
-                description: Current conditions; the reference of reasons says what each means.
+                description: "Current conditions: see docs/reference/conditions.md."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -1297,7 +1297,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finished:
-                description: When it was done, or tried.
+                description: When the restore or dry run finished.
                 format: date-time
                 nullable: true
                 type: string
@@ -1309,18 +1309,18 @@ spec:
                 nullable: true
                 type: integer
               message:
-                description: Why, for a person.
+                description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status is about.
+                description: The generation of the spec that this status describes.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
                 nullable: true
                 type: integer
               phase:
-                description: Where an object is in its life.
+                description: The lifecycle phase of the object.
                 enum:
                 - Pending
                 - Provisioning
@@ -1332,22 +1332,22 @@ spec:
                 nullable: true
                 type: string
               progress:
-                description: How much of the records is written, such as `42%`, while that is under way.
+                description: Progress of the running restore, such as `42%`.
                 nullable: true
                 type: string
               reason:
-                description: Why, as a code.
+                description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
               remembered:
                 additionalProperties:
                   type: string
                 description: >-
-                  A copy of the annotations that the operator needs, for when somebody replaces
-                  the object.
+                  A copy of the annotations that the operator needs, in case the object is
+                  replaced.
                 type: object
               there:
-                description: Records that were there, as an earlier attempt left them.
+                description: Records that an earlier attempt had already written.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0
@@ -1366,9 +1366,9 @@ spec:
         title: RivvenRestore
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name must have no dot: the names of pods are made from it"
+        - message: "metadata.name must have no dot: the names of pods are derived from it"
           rule: "!self.metadata.name.contains('.')"
-        - message: "metadata.name must have at most 42 characters: the names of pods are made from it"
+        - message: "metadata.name must have at most 42 characters: the names of pods are derived from it"
           rule: self.metadata.name.size() <= 42
     served: true
     storage: true

@@ -173,7 +173,7 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub maintenance_windows: Vec<MaintenanceWindow>,
-    /// Other namespaces whose RivvenTopics and RivvenConnects may refer to this cluster. `*` allows
+    /// Other namespaces whose topics and connectors may refer to this cluster. `*` allows
     /// all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
@@ -381,7 +381,7 @@ pub struct NetworkPolicySpec {
     /// Namespaces that may reach the client port, in addition to the cluster's own and
     /// `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or without the
     /// annotation `rivven.io/clients` admit all clients. To admit external clients when it is set,
-    /// add your own NetworkPolicy.
+    /// add your own `NetworkPolicy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 256),
@@ -403,7 +403,7 @@ pub struct NetworkPolicySpec {
     pub monitoring_from: Vec<String>,
     /// Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A
     /// controller on the host network matches no namespace: admit its nodes with your own
-    /// NetworkPolicy.
+    /// `NetworkPolicy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),

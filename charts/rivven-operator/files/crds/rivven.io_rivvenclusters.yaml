@@ -48,7 +48,9 @@ spec:
             description: A cluster of Rivven brokers.
             properties:
               affinity:
-                description: "Where brokers run. Without `podAntiAffinity`: apart by host and by zone, where that is possible."
+                description: >-
+                  Affinity of the brokers' pods. Without `podAntiAffinity`, brokers prefer
+                  different hosts and zones.
                 nullable: true
                 properties:
                   nodeAffinity:
@@ -893,8 +895,8 @@ spec:
                 type: object
               allowedNamespaces:
                 description: >-
-                  Namespaces whose topics and connects may refer to this cluster, beside its own.
-                  `*` is every namespace.
+                  Other namespaces whose RivvenTopics and RivvenConnects may refer to this
+                  cluster. `*` allows all.
                 items:
                   maxLength: 63
                   minLength: 1
@@ -910,10 +912,10 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: Demand authentication.
+                    description: Require authentication.
                     type: boolean
                   mechanism:
-                    description: "How clients prove who they are. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol has no request that carries one."
+                    description: "How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one."
                     enum:
                     - mtls
                     - scram
@@ -922,12 +924,12 @@ spec:
                     type: string
                   rbac:
                     default: {}
-                    description: Rules of who may do what.
+                    description: Role-based access control.
                     properties:
                       configMapName:
                         description: >-
-                          ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart in
-                          order when its content changes.
+                          ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart one at
+                          a time when its content changes.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -942,15 +944,15 @@ spec:
                       rule: "!has(self.enabled) || !self.enabled || has(self.configMapName)"
                   scramSecretName:
                     description: >-
-                      Secret with the users, as the broker's documents have them, under the key
-                      `users.yaml`, and with the operator's own login, one of them, under `username` and
-                      `password`. Brokers restart in order when `users.yaml` changes.
+                      Secret with the broker's user file under `users.yaml`, and the operator's
+                      login, which must be one of those users, under `username` and `password`. A change of
+                      `users.yaml` restarts the brokers one at a time.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   tokenSecretName:
-                    description: Secret with the tokens. Nothing reads it, as mechanism `token` is refused.
+                    description: Secret with the tokens. Unused, because mechanism `token` is refused.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -963,7 +965,7 @@ spec:
                   rule: "!has(self.mechanism) || self.mechanism != 'scram' || has(self.scramSecretName)"
                 - message: auth.mechanism token needs tokenSecretName
                   rule: "!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)"
-                - message: "auth.rbac needs auth.enabled: rules are about who somebody is"
+                - message: "auth.rbac needs auth.enabled: rules apply to authenticated clients"
                   rule: "!has(self.rbac) || !has(self.rbac.enabled) || !self.rbac.enabled || (has(self.enabled) && self.enabled)"
               config:
                 default:
@@ -981,14 +983,14 @@ spec:
                 properties:
                   defaultPartitions:
                     default: 3
-                    description: Partitions of a topic that is created without a number.
+                    description: Default number of partitions of a new topic.
                     format: uint32
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
                   defaultReplicationFactor:
                     default: 1
-                    description: Copies of a partition of a topic that is created without a number.
+                    description: Default replication factor of a new topic.
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1008,28 +1010,30 @@ spec:
                     type: string
                   logRetentionBytes:
                     default: -1
-                    description: "How many bytes of a partition are kept, where a topic does not say; -1 is no limit. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How many bytes of a partition are kept, unless the topic overrides it; -1 is no limit. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
                     type: integer
                   logRetentionHours:
                     default: 168
-                    description: "How long records are kept, in hours, where a topic does not say. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How long records are kept, in hours, unless the topic overrides it. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: uint32
                     maximum: 876000.0
                     minimum: 1.0
                     type: integer
                   logSegmentBytes:
                     default: 1073741824
-                    description: "Size of a segment file in bytes. Old records free space only when a whole segment is old: a small volume needs small ones, at most a sixteenth of it."
+                    description: >-
+                      Size of a segment file in bytes. Space is freed only when a whole segment has
+                      expired, so use at most 1/16 of the volume size.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1024.0
                     type: integer
                   maxConnectionsPerIp:
                     default: 100
-                    description: Connections of one client address.
+                    description: Maximum number of connections per client address.
                     format: uint32
                     maximum: 1000000.0
                     minimum: 1.0
@@ -1044,8 +1048,8 @@ spec:
                   minInsyncReplicas:
                     default: 1
                     description: >-
-                      Copies that must be in sync for a write to be acknowledged, where a topic does
-                      not say.
+                      Replicas that must be in sync for a write to be acknowledged, unless the topic
+                      overrides it.
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1055,9 +1059,7 @@ spec:
                 - message: "config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed"
                   rule: "!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor"
               env:
-                description: >-
-                  Environment variables beside the operator's own. A name that the operator sets
-                  itself is refused.
+                description: Additional environment variables. Names that the operator sets are rejected.
                 items:
                   description: EnvVar represents an environment variable present in a Container.
                   properties:
@@ -1148,7 +1150,7 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the Services, as controllers of load balancers read them.
+                    description: Annotations of the Services, for load balancer controllers.
                     maxProperties: 32
                     type: object
                   loadBalancerSourceRanges:
@@ -1160,16 +1162,15 @@ spec:
                     maxItems: 64
                     type: array
                   type:
-                    description: "Kind of the Service of each broker. `NodePort`: the broker answers on a port of the node that it runs on, and moves with it."
+                    description: >-
+                      Type of each broker's Service. With `NodePort`, the address is that of the
+                      broker's node, and changes when the broker moves.
                     enum:
                     - LoadBalancer
                     - NodePort
                     type: string
                   withoutLogin:
-                    description: >-
-                      It is meant that whoever reaches the addresses can read and delete every
-                      record, as these brokers ask nobody to log in. Otherwise the condition
-                      `ClientsRestricted` tells of it.
+                    description: "Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete every record. If unset, such a cluster has `ClientsRestricted` False."
                     type: boolean
                 required:
                 - type
@@ -1182,7 +1183,7 @@ spec:
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
                 type: string
               imagePullPolicy:
-                description: "When the image is pulled. Default: the cluster's own rule."
+                description: "When the image is pulled. Default: the Kubernetes default."
                 enum:
                 - Always
                 - IfNotPresent
@@ -1208,9 +1209,9 @@ spec:
               ingress:
                 description: >-
                   Ingress for the HTTP API and the dashboard; its controller's namespace must be
-                  in `networkPolicy.ingressFrom`. What changes something asks for the token of
-                  Secret `rivven-{name}-auth`; health, metrics and the page of the dashboard are open
-                  to whoever reaches the host. Clients of the broker need `externalAccess`.
+                  in `networkPolicy.ingressFrom`. Requests that change state need the token in
+                  Secret `rivven-{name}-auth`; health, metrics and the dashboard page are open to
+                  anyone who can reach the host. Clients of the broker need `externalAccess`.
                 nullable: true
                 properties:
                   annotations:
@@ -1220,20 +1221,22 @@ spec:
                     maxProperties: 32
                     type: object
                   className:
-                    description: "Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is made."
+                    description: "Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is created."
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                     type: string
                   host:
-                    description: Host name; `*.` in front of it is every name below it.
+                    description: Host name. A leading `*.` is a wildcard.
                     maxLength: 253
                     minLength: 1
                     pattern: ^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                     type: string
                   tlsSecretName:
-                    description: "Secret with the certificate, for the Ingress controller: it is the controller's to look for."
+                    description: >-
+                      Secret with the certificate for the Ingress controller. The operator does not
+                      check it.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1247,30 +1250,33 @@ spec:
                   rule: "!self.host.matches('^[0-9]+([.][0-9]+){3}$')"
               inheritedMetadata:
                 description: >-
-                  Labels and annotations of every object that the operator makes for the cluster,
-                  for policies that ask for them. Pods have them too, so a change restarts the
-                  brokers. Volume claims get them when they are made.
+                  Labels and annotations of every object that the operator creates for the
+                  cluster. Pods have them too, so a change restarts the brokers. Volume claims get them
+                  only at creation.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, beside the operator's own.
+                    description: Annotations, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels, beside the operator's own.
+                    description: Labels, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
                   rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
-                - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               ipFamilyPolicy:
-                description: "Which IP addresses the Services have. `PreferDualStack`: of both families, where Kubernetes has both, and brokers listen on IPv6 too. It is needed where pods have IPv6 addresses only, and needs IPv6 in the kernel of the nodes. Default: as `SingleStack`; but to go back to one family, set it."
+                description: >-
+                  IP family policy of the Services. With `PreferDualStack`, brokers also listen
+                  on IPv6, which the nodes' kernel must support; IPv6-only pods need it. Unset acts
+                  as `SingleStack`, but to return to one family, set that explicitly.
                 enum:
                 - SingleStack
                 - PreferDualStack
@@ -1278,7 +1284,7 @@ spec:
                 nullable: true
                 type: string
               maintenanceWindows:
-                description: "When brokers may be restarted. Empty: always. Healing never waits."
+                description: "When brokers may be restarted. Empty: always. Recovery of a failed broker never waits."
                 items:
                   description: A window in which brokers may be restarted.
                   properties:
@@ -1290,9 +1296,9 @@ spec:
                       type: integer
                     freeDisk:
                       description: >-
-                        Restart a broker that runs alone in this window, though nothing changed, if it
-                        has run for 20 hours. The released broker (0.0.22) writes each record twice and
-                        frees the one copy only when it restarts.
+                        Restart a single broker in this window to free disk space, if it has run for 20
+                        hours. The released broker (0.0.22) writes each record twice and frees the
+                        second copy only when it restarts.
                       type: boolean
                     schedule:
                       description: When it opens, as a cron expression of five fields.
@@ -1320,8 +1326,8 @@ spec:
                   enabled:
                     default: true
                     description: >-
-                      Let Prometheus scrape the pods. Off removes the scraping, not the port, which
-                      also serves health and admin.
+                      Let Prometheus scrape the pods. If false, the port stays open, because it also
+                      serves health checks and the admin API.
                     type: boolean
                   port:
                     default: 9090
@@ -1331,7 +1337,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   scrapeInterval:
-                    description: "How often Prometheus scrapes by the `ServiceMonitor`. Default: `15s`."
+                    description: "Scrape interval of the `ServiceMonitor`. Default: `15s`."
                     maxLength: 16
                     minLength: 2
                     nullable: true
@@ -1364,11 +1370,10 @@ spec:
                 properties:
                   clientsFrom:
                     description: >-
-                      Namespaces, by name, from which clients reach the client port, beside the
-                      cluster's own and `allowedNamespaces`; `*` for every one. Where it is not set,
-                      clusters with `externalAccess` admit everybody, and so do older ones, which lack the
-                      annotation `rivven.io/clients`. Let clients from outside in by a policy of your own,
-                      they add up.
+                      Namespaces that may reach the client port, in addition to the cluster's own and
+                      `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or
+                      without the annotation `rivven.io/clients` admit all clients. To admit external
+                      clients when it is set, add your own NetworkPolicy.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1379,10 +1384,10 @@ spec:
                     type: array
                   enabled:
                     default: true
-                    description: "Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. Off: nobody is kept out, unless by a policy of yours."
+                    description: "Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. If false, only your own policies restrict access."
                     type: boolean
                   ingressFrom:
-                    description: "Namespaces, by name, from which an Ingress controller reaches the HTTP API: `ingress` needs the controller's here. One that runs in the network of its node belongs to no namespace in the eyes of a policy; let its nodes in by a policy of your own, they add up."
+                    description: "Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A controller on the host network matches no namespace: admit its nodes with your own NetworkPolicy."
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1391,7 +1396,9 @@ spec:
                     maxItems: 16
                     type: array
                   istioAmbient:
-                    description: "The pods are in an Istio ambient mesh: let its tunnel in, on port 15008. What comes through it is Istio's to restrict, by an `AuthorizationPolicy`."
+                    description: >-
+                      Admit the tunnel of an Istio ambient mesh, on port 15008. Restrict the tunneled
+                      traffic with an Istio `AuthorizationPolicy`.
                     type: boolean
                   monitoringFrom:
                     description: Namespaces, by name, from which Prometheus scrapes.
@@ -1421,7 +1428,7 @@ spec:
               podLabels:
                 additionalProperties:
                   type: string
-                description: Labels of the brokers' pods, beside the operator's own.
+                description: Labels of the brokers' pods, in addition to the operator's own.
                 maxProperties: 64
                 type: object
               priorityClassName:
@@ -1433,12 +1440,12 @@ spec:
                 type: string
               rebalance:
                 description: >-
-                  Move replicas between brokers until no broker holds two more than another.
-                  Otherwise brokers that join hold only what is created later.
+                  Move replicas between brokers until their counts differ by at most one.
+                  Otherwise new brokers get only partitions that are created later.
                 type: boolean
               replicas:
                 default: 3
-                description: "Number of brokers. No released broker can form a cluster so far (0.0.22): with one of those, 1."
+                description: Number of brokers. Must be 1 with released brokers (up to 0.0.22).
                 format: uint32
                 maximum: 99.0
                 minimum: 1.0
@@ -1560,31 +1567,34 @@ spec:
                     type: object
                 type: object
               restoreFrom:
-                description: "A backup that the cluster begins with: its records are on the volume before the first broker starts. It counts while the cluster has neither brokers nor volumes, and never replaces records. Only for Rivven 0.0.22."
+                description: >-
+                  A backup to restore to the volume before the first broker starts. Applies only
+                  while the cluster has neither brokers nor volumes, and never overwrites records.
+                  Only for Rivven 0.0.22.
                 nullable: true
                 properties:
                   inheritedMetadata:
                     description: >-
-                      Labels and annotations of that Job and its pods, in addition to those of the
-                      cluster.
+                      Labels and annotations of the restore Job and its pods, in addition to those of
+                      the cluster.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations, beside the operator's own.
+                        description: Annotations, in addition to the operator's own.
                         maxProperties: 32
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels, beside the operator's own.
+                        description: Labels, in addition to the operator's own.
                         maxProperties: 32
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                    - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
                       rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
-                    - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                    - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                       rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
                   point:
                     description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
@@ -1595,8 +1605,8 @@ spec:
                     type: string
                   serviceAccountName:
                     description: >-
-                      Service account of the Job that writes the volume, for clouds that give access
-                      by it. Its token is not mounted; those of clouds are, where their webhooks do it.
+                      Service account of the restore Job, for cloud workload identity. The Kubernetes
+                      token is not mounted. Cloud identity tokens are, if a webhook injects them.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1617,7 +1627,7 @@ spec:
                         nullable: true
                         type: string
                       url:
-                        description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs an archive of its own."
+                        description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
                         maxLength: 1024
                         minLength: 1
                         type: string
@@ -1635,15 +1645,15 @@ spec:
                     - message: "url must have neither credentials nor options: put them into the Secret that secretName names"
                       rule: "!self.url.contains('@') && !self.url.contains('?') && !self.url.contains('#')"
                     - message: >-
-                        claimName goes with file:///PATH, which is a folder of the claim, and with
-                        nothing else
+                        claimName is required with file:///PATH, a folder on that claim, and not
+                        allowed with other URLs
                       rule: self.url.startsWith('file:') == has(self.claimName)
                   topics:
                     default: {}
                     description: "Which topics are restored. Default: all."
                     properties:
                       exclude:
-                        description: Not these topics.
+                        description: Topics to exclude. `*` matches any text.
                         items:
                           maxLength: 255
                           minLength: 1
@@ -1652,7 +1662,7 @@ spec:
                         maxItems: 100
                         type: array
                       include:
-                        description: Only these topics.
+                        description: Topics to include. `*` matches any text.
                         items:
                           maxLength: 255
                           minLength: 1
@@ -1718,20 +1728,20 @@ spec:
                 properties:
                   autoExpand:
                     description: >-
-                      Let the volumes grow by themselves when one is nearly full. Needs
-                      `volumeFigures` of the operator's chart and a storage class that can expand. `size` stays as
-                      it is.
+                      Expand the volumes automatically when one is nearly full. Needs `volumeFigures`
+                      in the operator's chart and a storage class that allows expansion. `size` is not
+                      modified.
                     nullable: true
                     properties:
                       atPercent:
                         default: 80
-                        description: How full a volume is, in percent, when they grow.
+                        description: Usage of any volume, in percent, at which the volumes are expanded.
                         format: uint32
                         maximum: 95.0
                         minimum: 50.0
                         type: integer
                       max:
-                        description: "How large each volume becomes at most, as a quantity: at least `size`."
+                        description: Maximum size of each volume, as a quantity. At least `size`.
                         maxLength: 32
                         minLength: 1
                         pattern: ^[0-9]+(\.[0-9]+)?(k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -1740,7 +1750,7 @@ spec:
                     - max
                     type: object
                   deleteExpired:
-                    description: "Of which topics the operator deletes expired records, where the broker does not do it itself (0.0.22). Without it, nothing is deleted and the volume fills. `ManagedTopics`: of those that a RivvenTopic manages, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: of the others too, by `config.logRetentionHours` and `config.logRetentionBytes`; what a client set for them, such as `cleanup.policy: compact`, is forgotten when the broker restarts. Only whole segments free space: see `config.logSegmentBytes`."
+                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics`: topics with a RivvenTopic, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: also all others, by `config.logRetentionHours` and `config.logRetentionBytes`; settings that a client made for them, such as `cleanup.policy: compact`, are lost when the broker restarts. Only whole segments free space: see `config.logSegmentBytes`."
                     enum:
                     - ManagedTopics
                     - AllTopics
@@ -1766,7 +1776,7 @@ spec:
                       delaySeconds:
                         default: 60
                         description: >-
-                          Seconds before an automatic rebuild starts, in which a person can pause the
+                          Seconds before an automatic rebuild starts, during which you can pause the
                           cluster.
                         format: uint32
                         maximum: 86400.0
@@ -1785,8 +1795,8 @@ spec:
                   reclaimPolicy:
                     default: Retain
                     description: >-
-                      What becomes of the volumes when the cluster is deleted. Only volumes that are
-                      proven to be the cluster's are ever deleted.
+                      What happens to the volumes when the cluster is deleted. Only volumes that are
+                      marked as this cluster's are ever deleted.
                     enum:
                     - Retain
                     - Delete
@@ -1794,8 +1804,8 @@ spec:
                   scaleInPolicy:
                     default: Delete
                     description: >-
-                      What becomes of the volume of a broker that is scaled in. By then nothing lives
-                      only there. A volume that was kept is not joined again unasked.
+                      What happens to a broker's volume on scale-in, after its replicas have moved
+                      away. A retained volume is reused only if you adopt it.
                     enum:
                     - Retain
                     - Delete
@@ -1816,7 +1826,7 @@ spec:
                 type: object
               terminationGracePeriodSeconds:
                 default: 60
-                description: Seconds a broker has to stop. A released broker needs up to 45.
+                description: Seconds that a broker gets to shut down. A released broker needs up to 45.
                 format: int64
                 maximum: 3600.0
                 minimum: 30.0
@@ -1824,7 +1834,9 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: TLS to clients and between brokers.
+                description: >-
+                  TLS for clients and between brokers. For a released broker (0.0.22), a proxy in
+                  its pod terminates TLS.
                 properties:
                   certSecretName:
                     description: >-
@@ -1835,7 +1847,9 @@ spec:
                     nullable: true
                     type: string
                   clientCaSecretName:
-                    description: "Secret with the `ca.crt` by which client certificates are verified. Set: clients must show one."
+                    description: >-
+                      Secret with the `ca.crt` that verifies client certificates. If set, clients
+                      must present one.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1845,7 +1859,7 @@ spec:
                     description: Use TLS.
                     type: boolean
                   issuerRef:
-                    description: Issuer of a cert-manager Certificate that the operator makes.
+                    description: Issuer of a cert-manager Certificate that the operator creates.
                     nullable: true
                     properties:
                       group:
@@ -1872,7 +1886,7 @@ spec:
                 x-kubernetes-validations:
                 - message: tls.enabled needs certSecretName or issuerRef
                   rule: "!has(self.enabled) || !self.enabled || has(self.certSecretName) || has(self.issuerRef)"
-                - message: "tls.certSecretName and tls.issuerRef exclude each other: what an issuer makes goes into a Secret of its own"
+                - message: "tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret"
                   rule: "!has(self.certSecretName) || !has(self.issuerRef)"
               tolerations:
                 description: Taints that brokers tolerate.
@@ -2029,7 +2043,7 @@ spec:
                 type: array
               version:
                 default: latest
-                description: "Version of Rivven: the tag of the image. Name one: with `latest`, a restart may start another version."
+                description: "Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another version."
                 maxLength: 128
                 minLength: 1
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
@@ -2043,7 +2057,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What was observed of a cluster.
+            description: The observed state of a cluster.
             nullable: true
             properties:
               blockedBy:
@@ -2053,14 +2067,14 @@ spec:
                   properties:
                     message:
                       default: ""
-                      description: What is waited for, for a person.
+                      description: Human-readable explanation of what the step waits for.
                       type: string
                     "on":
                       description: The broker, claim or object concerned.
                       nullable: true
                       type: string
                     reason:
-                      description: Reason code of the guard that holds the step back.
+                      description: Machine-readable reason why the step is blocked.
                       type: string
                   required:
                   - reason
@@ -2069,39 +2083,39 @@ spec:
               brokers:
                 description: Each broker.
                 items:
-                  description: What was observed of a broker.
+                  description: The observed state of a broker.
                   properties:
                     blockedBy:
-                      description: What holds back the next step on it.
+                      description: What blocks the next step for this broker.
                       items:
                         description: A step that waits, and what it waits for.
                         properties:
                           message:
                             default: ""
-                            description: What is waited for, for a person.
+                            description: Human-readable explanation of what the step waits for.
                             type: string
                           "on":
                             description: The broker, claim or object concerned.
                             nullable: true
                             type: string
                           reason:
-                            description: Reason code of the guard that holds the step back.
+                            description: Machine-readable reason why the step is blocked.
                             type: string
                         required:
                         - reason
                         type: object
                       type: array
                     external:
-                      description: "Where clients from outside reach it, as `host:port`: what its load balancer or its node was given. The broker does not know these addresses, so clients must be told them: what it tells of the cluster are addresses inside."
+                      description: "External address of the broker, as `host:port` of its load balancer or node. Configure clients with it: brokers advertise only internal addresses."
                       items:
                         type: string
                       type: array
                     leader:
                       default: false
-                      description: The controller's leader.
+                      description: Whether this broker is the controller's leader.
                       type: boolean
                     message:
-                      description: What is wrong or waited for, for a person.
+                      description: Human-readable explanation of the reason.
                       nullable: true
                       type: string
                     name:
@@ -2118,15 +2132,15 @@ spec:
                       minimum: 0.0
                       type: integer
                     ready:
-                      description: Ready, and the broker answered that it is well.
+                      description: Whether the pod is ready and the broker reports that it is healthy.
                       type: boolean
                     reason:
-                      description: What is wrong or waited for, as a code.
+                      description: Machine-readable reason why the broker is failing or waiting.
                       nullable: true
                       type: string
                     restarts:
                       default: 0
-                      description: How often the container was started again.
+                      description: How often the container was restarted.
                       format: uint32
                       maximum: 4294967295.0
                       minimum: 0.0
@@ -2144,7 +2158,7 @@ spec:
                       nullable: true
                       properties:
                         bound:
-                          description: It is bound.
+                          description: Whether the claim is bound.
                           type: boolean
                         capacity:
                           description: Its capacity.
@@ -2155,8 +2169,8 @@ spec:
                           type: string
                         used:
                           description: >-
-                            How full it is, as `85%`, in steps of 5. Only where the operator may ask the
-                            kubelets (`volumeFigures` of its chart).
+                            Usage in steps of 5, such as `85%`. Needs `volumeFigures` in the operator's
+                            chart.
                           nullable: true
                           type: string
                       required:
@@ -2173,7 +2187,7 @@ spec:
                 - ordinal
                 x-kubernetes-list-type: map
               conditions:
-                description: Current conditions; the reference of reasons says what each means.
+                description: "Current conditions: see docs/reference/conditions.md."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -2226,18 +2240,18 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               message:
-                description: Why, for a person.
+                description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status is about.
+                description: The generation of the spec that this status describes.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
                 nullable: true
                 type: integer
               phase:
-                description: Where an object is in its life.
+                description: The lifecycle phase of the object.
                 enum:
                 - Pending
                 - Provisioning
@@ -2249,9 +2263,9 @@ spec:
                 nullable: true
                 type: string
               plan:
-                description: The steps that will come, in order, as things are now.
+                description: The next steps, in order.
                 items:
-                  description: A step that will come.
+                  description: A planned step.
                   properties:
                     "on":
                       description: The broker, claim or object concerned.
@@ -2265,26 +2279,26 @@ spec:
                   type: object
                 type: array
               ready:
-                description: Ready brokers of wanted ones, as `2/3`.
+                description: Ready and desired brokers, such as `2/3`.
                 nullable: true
                 type: string
               readyReplicas:
-                description: Brokers that are ready and answered that they are well.
+                description: Brokers that are ready and report that they are healthy.
                 format: uint32
                 maximum: 4294967295.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               reason:
-                description: Why, as a code.
+                description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
               remembered:
                 additionalProperties:
                   type: string
                 description: >-
-                  A copy of the annotations that the operator needs, for when somebody replaces
-                  the object.
+                  A copy of the annotations that the operator needs, in case the object is
+                  replaced.
                 type: object
               replicas:
                 description: Brokers whose pods exist.
@@ -2302,7 +2316,7 @@ spec:
                 nullable: true
                 type: string
               version:
-                description: Version that the brokers report of themselves; several while they differ.
+                description: Version that the brokers report; several while they differ.
                 nullable: true
                 type: string
             type: object
@@ -2311,9 +2325,9 @@ spec:
         title: RivvenCluster
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name must have no dot: no Service name may have one"
+        - message: "metadata.name must have no dot: Service names cannot contain one"
           rule: "!self.metadata.name.contains('.')"
-        - message: "metadata.name must have at most 45 characters: the names of pods and services are made from it"
+        - message: "metadata.name must have at most 45 characters: the names of pods and services are derived from it"
           rule: self.metadata.name.size() <= 45
     served: true
     storage: true

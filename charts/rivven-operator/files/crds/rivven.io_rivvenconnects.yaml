@@ -913,7 +913,7 @@ spec:
                 - name
                 type: object
               env:
-                description: Environment variables beside the operator's own, such as `HTTPS_PROXY`.
+                description: Environment variables in addition to the operator's own, such as `HTTPS_PROXY`.
                 items:
                   description: EnvVar represents an environment variable present in a Container.
                   properties:
@@ -1007,7 +1007,7 @@ spec:
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
                 type: string
               imagePullPolicy:
-                description: "When the image is pulled. Default: the cluster's own rule."
+                description: "When the image is pulled. Default: the Kubernetes default."
                 enum:
                 - Always
                 - IfNotPresent
@@ -1032,27 +1032,26 @@ spec:
                 type: array
               inheritedMetadata:
                 description: >-
-                  Labels and annotations of every object that the operator makes for the connect,
-                  for policies that ask for them. Pods have them too, so a change restarts the
-                  workers.
+                  Labels and annotations of every object that the operator creates for the
+                  RivvenConnect. Pods have them too, so a change restarts the workers.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, beside the operator's own.
+                    description: Annotations, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels, beside the operator's own.
+                    description: Labels, in addition to the operator's own.
                     maxProperties: 32
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: "inheritedMetadata.labels must not have what the operator selects by: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
                   rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
-                - message: "inheritedMetadata.annotations must not have rivven.io/...: those are the operator's own"
+                - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               nodeSelector:
                 additionalProperties:
@@ -1072,7 +1071,7 @@ spec:
               podLabels:
                 additionalProperties:
                   type: string
-                description: "Labels of the workers' pods, beside the operator's own. The pod of a source that ends by itself never ends beside a sidecar: `sidecar.istio.io/inject: \"false\"` keeps that of Istio away."
+                description: "Additional labels of the workers' pods. A sidecar keeps the Job of a finite source from completing: disable Istio's with `sidecar.istio.io/inject: \"false\"`."
                 maxProperties: 64
                 type: object
               priorityClassName:
@@ -1231,8 +1230,8 @@ spec:
                 type: object
               serviceAccountName:
                 description: >-
-                  Service account of the workers. Its token is not mounted; those of clouds are,
-                  where their webhooks do it.
+                  Service account of the workers. The Kubernetes token is not mounted. Cloud
+                  identity tokens are, if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1292,7 +1291,7 @@ spec:
                         minimum: 1.0
                         type: integer
                       scrapeInterval:
-                        description: "How often Prometheus scrapes by the `ServiceMonitor`. Default: as Prometheus is set."
+                        description: "Scrape interval of the `ServiceMonitor`. Default: Prometheus' global interval."
                         maxLength: 16
                         minLength: 2
                         nullable: true
@@ -1324,14 +1323,14 @@ spec:
                         type: integer
                       maxBackoffMs:
                         default: 30000
-                        description: Milliseconds between retries at most.
+                        description: Maximum milliseconds between retries.
                         format: uint32
                         maximum: 3600000.0
                         minimum: 1.0
                         type: integer
                       maxRetries:
                         default: 10
-                        description: How often a failed call is tried again.
+                        description: Maximum number of retries of a failed call.
                         format: uint32
                         maximum: 1000.0
                         minimum: 0.0
@@ -1360,7 +1359,7 @@ spec:
                         type: integer
                       defaultReplicationFactor:
                         default: 1
-                        description: Copies of each partition of a topic that is created.
+                        description: Replicas of each partition of a topic that is created.
                         format: uint32
                         maximum: 99.0
                         minimum: 1.0
@@ -1374,7 +1373,7 @@ spec:
                   description: A connector that reads from topics.
                   properties:
                     config:
-                      description: Free configuration, with the worker's own keys.
+                      description: Free-form configuration, with the worker's own keys.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     configSecretRef:
@@ -1389,7 +1388,7 @@ spec:
                       minLength: 1
                       type: string
                     consumerGroup:
-                      description: Group under which its offsets are kept.
+                      description: Consumer group that stores its offsets.
                       maxLength: 255
                       minLength: 1
                       type: string
@@ -1469,7 +1468,7 @@ spec:
                       nullable: true
                       properties:
                         burstCapacity:
-                          description: How many may come at once.
+                          description: Maximum number of records in a burst.
                           format: uint64
                           maximum: 9007199254740991.0
                           minimum: 0.0
@@ -1477,7 +1476,7 @@ spec:
                           type: integer
                         eventsPerSecond:
                           default: 0
-                          description: Records a second; 0 is no limit.
+                          description: Records per second; 0 is no limit.
                           format: uint64
                           maximum: 9007199254740991.0
                           minimum: 0.0
@@ -1499,7 +1498,7 @@ spec:
                           nullable: true
                           type: string
                         endpoint:
-                          description: Endpoint, for stores that are not Amazon's.
+                          description: Endpoint of an S3-compatible store.
                           maxLength: 2048
                           minLength: 1
                           nullable: true
@@ -1561,7 +1560,7 @@ spec:
                           type: boolean
                       type: object
                     topics:
-                      description: Topics it reads; `*` stands for any characters.
+                      description: Topics it reads; `*` matches any characters.
                       items:
                         maxLength: 255
                         minLength: 1
@@ -1578,13 +1577,13 @@ spec:
                   x-kubernetes-validations:
                   - message: only one typed configuration may be given
                     rule: "[has(self.s3), has(self.stdout), has(self.elasticsearch), has(self.httpSink)].filter(x, x).size() <= 1"
-                  - message: s3 goes with connector s3
+                  - message: s3 requires connector s3
                     rule: "!has(self.s3) || self.connector == 's3'"
-                  - message: stdout goes with connector stdout
+                  - message: stdout requires connector stdout
                     rule: "!has(self.stdout) || self.connector == 'stdout'"
-                  - message: elasticsearch goes with connector elasticsearch
+                  - message: elasticsearch requires connector elasticsearch
                     rule: "!has(self.elasticsearch) || self.connector == 'elasticsearch'"
-                  - message: httpSink goes with connector http
+                  - message: httpSink requires connector http
                     rule: "!has(self.httpSink) || self.connector == 'http' || self.connector == 'http-webhook'"
                 maxItems: 100
                 type: array
@@ -1598,7 +1597,7 @@ spec:
                   description: A connector that writes into a topic.
                   properties:
                     config:
-                      description: Free configuration, with the worker's own keys.
+                      description: Free-form configuration, with the worker's own keys.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     configSecretRef:
@@ -1617,14 +1616,14 @@ spec:
                       nullable: true
                       properties:
                         eventsPerSecond:
-                          description: Records a second.
+                          description: Records per second.
                           format: uint32
                           maximum: 4294967295.0
                           minimum: 1.0
                           nullable: true
                           type: integer
                         maxEvents:
-                          description: "How many records in all: then the source has completed. Without it, it never ends."
+                          description: "Total number of records, after which the source completes. Default: unlimited."
                           format: uint64
                           maximum: 9007199254740991.0
                           minimum: 1.0
@@ -1672,7 +1671,7 @@ spec:
                       nullable: true
                       properties:
                         serverId:
-                          description: Server id of the replica that the connector pretends to be.
+                          description: Server ID that the connector uses as a replication client.
                           format: uint32
                           maximum: 4294967295.0
                           minimum: 1.0
@@ -1696,9 +1695,7 @@ spec:
                               columnMasks:
                                 additionalProperties:
                                   type: string
-                                description: >-
-                                  Columns whose values are hidden, and what stands in their place. Needs
-                                  `rivven-worker`.
+                                description: Columns to mask, each with its replacement value. Needs `rivven-worker`.
                                 maxProperties: 500
                                 type: object
                               columns:
@@ -1780,9 +1777,7 @@ spec:
                               columnMasks:
                                 additionalProperties:
                                   type: string
-                                description: >-
-                                  Columns whose values are hidden, and what stands in their place. Needs
-                                  `rivven-worker`.
+                                description: Columns to mask, each with its replacement value. Needs `rivven-worker`.
                                 maxProperties: 500
                                 type: object
                               columns:
@@ -1827,9 +1822,7 @@ spec:
                           columnMasks:
                             additionalProperties:
                               type: string
-                            description: >-
-                              Columns whose values are hidden, and what stands in their place. Needs
-                              `rivven-worker`.
+                            description: Columns to mask, each with its replacement value. Needs `rivven-worker`.
                             maxProperties: 500
                             type: object
                           columns:
@@ -1870,7 +1863,7 @@ spec:
                       minLength: 1
                       type: string
                     topicConfig:
-                      description: The topic, which exists before the worker starts.
+                      description: Settings of the topic, which is created before the worker starts.
                       nullable: true
                       properties:
                         partitions:
@@ -1881,7 +1874,7 @@ spec:
                           nullable: true
                           type: integer
                         replicationFactor:
-                          description: Copies of each partition.
+                          description: Replicas of each partition.
                           format: uint32
                           maximum: 99.0
                           minimum: 1.0
@@ -1904,13 +1897,13 @@ spec:
                     rule: "!has(self.tables) || self.tables.size() == 0 || !has(self.postgresCdc) || !has(self.postgresCdc.tables) || self.postgresCdc.tables.size() == 0"
                   - message: only one typed configuration may be given
                     rule: "[has(self.postgresCdc), has(self.mysqlCdc), has(self.http), has(self.datagen)].filter(x, x).size() <= 1"
-                  - message: postgresCdc goes with connector postgres-cdc
+                  - message: postgresCdc requires connector postgres-cdc
                     rule: "!has(self.postgresCdc) || self.connector == 'postgres-cdc'"
-                  - message: mysqlCdc goes with connector mysql-cdc
+                  - message: mysqlCdc requires connector mysql-cdc
                     rule: "!has(self.mysqlCdc) || self.connector == 'mysql-cdc'"
-                  - message: http goes with connector http
+                  - message: http requires connector http
                     rule: "!has(self.http) || self.connector == 'http'"
-                  - message: datagen goes with connector datagen
+                  - message: datagen requires connector datagen
                     rule: "!has(self.datagen) || self.connector == 'datagen'"
                 maxItems: 100
                 type: array
@@ -1920,7 +1913,7 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: "TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: it is refused there."
+                description: "TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: use `rivven-worker`."
                 properties:
                   certSecretName:
                     description: >-
@@ -1931,7 +1924,9 @@ spec:
                     nullable: true
                     type: string
                   clientCaSecretName:
-                    description: "Secret with the `ca.crt` by which client certificates are verified. Set: clients must show one."
+                    description: >-
+                      Secret with the `ca.crt` that verifies client certificates. If set, clients
+                      must present one.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1941,7 +1936,7 @@ spec:
                     description: Use TLS.
                     type: boolean
                   issuerRef:
-                    description: Issuer of a cert-manager Certificate that the operator makes.
+                    description: Issuer of a cert-manager Certificate that the operator creates.
                     nullable: true
                     properties:
                       group:
@@ -1968,7 +1963,7 @@ spec:
                 x-kubernetes-validations:
                 - message: tls.enabled needs certSecretName or issuerRef
                   rule: "!has(self.enabled) || !self.enabled || has(self.certSecretName) || has(self.issuerRef)"
-                - message: "tls.certSecretName and tls.issuerRef exclude each other: what an issuer makes goes into a Secret of its own"
+                - message: "tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret"
                   rule: "!has(self.certSecretName) || !has(self.issuerRef)"
               tolerations:
                 description: Taints that workers tolerate.
@@ -2015,7 +2010,7 @@ spec:
               topologySpreadConstraints:
                 description: >-
                   How workers are spread over zones and hosts. Without `labelSelector`, the
-                  workers of this connect are counted.
+                  workers of this RivvenConnect are counted.
                 items:
                   description: >-
                     TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -2136,7 +2131,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What was observed of a connect.
+            description: The observed state of a RivvenConnect.
             nullable: true
             properties:
               blockedBy:
@@ -2146,21 +2141,21 @@ spec:
                   properties:
                     message:
                       default: ""
-                      description: What is waited for, for a person.
+                      description: Human-readable explanation of what the step waits for.
                       type: string
                     "on":
                       description: The broker, claim or object concerned.
                       nullable: true
                       type: string
                     reason:
-                      description: Reason code of the guard that holds the step back.
+                      description: Machine-readable reason why the step is blocked.
                       type: string
                   required:
                   - reason
                   type: object
                 type: array
               conditions:
-                description: Current conditions; the reference of reasons says what each means.
+                description: "Current conditions: see docs/reference/conditions.md."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -2215,7 +2210,7 @@ spec:
               connectors:
                 description: Each connector.
                 items:
-                  description: What was observed of a connector.
+                  description: The observed state of a connector.
                   properties:
                     errors:
                       description: Errors since its worker started.
@@ -2236,7 +2231,7 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: Why it is not running, for a person.
+                      description: Why it is not running.
                       nullable: true
                       type: string
                     name:
@@ -2244,8 +2239,8 @@ spec:
                       type: string
                     recordsPerSecond:
                       description: >-
-                        Records a second between the last two checks, rounded up. Only `rivven-worker`
-                        reports it.
+                        Records per second between the last two checks, rounded up. Only
+                        `rivven-worker` reports it.
                       format: uint64
                       maximum: 9007199254740991.0
                       minimum: 0.0
@@ -2256,7 +2251,7 @@ spec:
                       nullable: true
                       type: string
                     restarts:
-                      description: How often it was started again, by its worker or with it.
+                      description: How often the connector or its worker was restarted.
                       format: uint32
                       maximum: 4294967295.0
                       minimum: 0.0
@@ -2295,18 +2290,18 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               message:
-                description: Why, for a person.
+                description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status is about.
+                description: The generation of the spec that this status describes.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
                 nullable: true
                 type: integer
               phase:
-                description: Where an object is in its life.
+                description: The lifecycle phase of the object.
                 enum:
                 - Pending
                 - Provisioning
@@ -2318,19 +2313,19 @@ spec:
                 nullable: true
                 type: string
               ready:
-                description: Ready workers of wanted ones, as `2/3`.
+                description: Ready and desired workers, such as `2/3`.
                 nullable: true
                 type: string
               reason:
-                description: Why, as a code.
+                description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
               remembered:
                 additionalProperties:
                   type: string
                 description: >-
-                  A copy of the annotations that the operator needs, for when somebody replaces
-                  the object.
+                  A copy of the annotations that the operator needs, in case the object is
+                  replaced.
                 type: object
               replicas:
                 description: Workers whose pods exist.
@@ -2340,7 +2335,7 @@ spec:
                 nullable: true
                 type: integer
               running:
-                description: Running connectors of enabled ones that have not completed, as `4/5`.
+                description: Running and enabled connectors, such as `4/5`. Completed ones are not counted.
                 nullable: true
                 type: string
               selector:
@@ -2353,9 +2348,9 @@ spec:
         title: RivvenConnect
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name must have no dot: no Service name may have one"
+        - message: "metadata.name must have no dot: Service names cannot contain one"
           rule: "!self.metadata.name.contains('.')"
-        - message: "metadata.name must have at most 42 characters: the names of pods and services are made from it"
+        - message: "metadata.name must have at most 42 characters: the names of pods and services are derived from it"
           rule: self.metadata.name.size() <= 42
     served: true
     storage: true

@@ -48,9 +48,7 @@ spec:
             description: A topic of a RivvenCluster.
             properties:
               acls:
-                description: >-
-                  Access rules. Enforced only by brokers that can; the condition `AclsApplied`
-                  tells.
+                description: "Access rules. Not every broker version enforces them: see the condition `AclsApplied`."
                 items:
                   description: Who may do what with a topic.
                   properties:
@@ -123,7 +121,7 @@ spec:
                     type: string
                   compressionType:
                     default: lz4
-                    description: How the broker compresses.
+                    description: Compression that the broker applies.
                     enum:
                     - none
                     - gzip
@@ -141,7 +139,7 @@ spec:
                     type: integer
                   minInsyncReplicas:
                     default: 1
-                    description: How many copies must be in sync for a write to be acknowledged.
+                    description: How many replicas must be in sync for a write to be acknowledged.
                     format: int32
                     maximum: 99.0
                     minimum: 1.0
@@ -155,7 +153,7 @@ spec:
                     type: integer
                   retentionMs:
                     default: 604800000
-                    description: How long records are kept, in milliseconds; -1 is for ever.
+                    description: How long records are kept, in milliseconds; -1 is forever.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
@@ -169,7 +167,10 @@ spec:
                     type: integer
                 type: object
               deleteOnRemove:
-                description: "Delete the topic, and its records, when this object is deleted. Only ever a topic that this object made or adopted, and only if no other RivvenTopic of the namespace is about it: that one takes it over."
+                description: >-
+                  Delete the topic and its records when this object is deleted. Applies only to a
+                  topic that this object created or adopted. If another RivvenTopic in the
+                  namespace names the same topic, it takes the topic over instead.
                 type: boolean
               partitions:
                 default: 1
@@ -180,7 +181,7 @@ spec:
                 type: integer
               replicationFactor:
                 default: 1
-                description: Copies of each partition.
+                description: Replicas of each partition.
                 format: uint32
                 maximum: 99.0
                 minimum: 1.0
@@ -199,7 +200,7 @@ spec:
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]*$
                 type: string
                 x-kubernetes-validations:
-                - message: "wal, raft and offsets are directories of the broker's own: choose another topicName"
+                - message: "wal, raft and offsets are reserved for the broker's directories: choose another topicName"
                   rule: "!(self in ['wal', 'raft', 'offsets'])"
             required:
             - clusterRef
@@ -216,7 +217,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What was observed of a topic.
+            description: The observed state of a topic.
             nullable: true
             properties:
               blockedBy:
@@ -226,25 +227,25 @@ spec:
                   properties:
                     message:
                       default: ""
-                      description: What is waited for, for a person.
+                      description: Human-readable explanation of what the step waits for.
                       type: string
                     "on":
                       description: The broker, claim or object concerned.
                       nullable: true
                       type: string
                     reason:
-                      description: Reason code of the guard that holds the step back.
+                      description: Machine-readable reason why the step is blocked.
                       type: string
                   required:
                   - reason
                   type: object
                 type: array
               clusterUid:
-                description: The cluster on which it was read.
+                description: UID of the cluster that this status was read from.
                 nullable: true
                 type: string
               conditions:
-                description: Current conditions; the reference of reasons says what each means.
+                description: "Current conditions: see docs/reference/conditions.md."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -302,11 +303,11 @@ spec:
                 description: Configuration, as read from the broker.
                 type: object
               message:
-                description: Why, for a person.
+                description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status is about.
+                description: The generation of the spec that this status describes.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
@@ -320,7 +321,7 @@ spec:
                 nullable: true
                 type: integer
               phase:
-                description: Where an object is in its life.
+                description: The lifecycle phase of the object.
                 enum:
                 - Pending
                 - Provisioning
@@ -332,18 +333,18 @@ spec:
                 nullable: true
                 type: string
               reason:
-                description: Why, as a code.
+                description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
               remembered:
                 additionalProperties:
                   type: string
                 description: >-
-                  A copy of the annotations that the operator needs, for when somebody replaces
-                  the object.
+                  A copy of the annotations that the operator needs, in case the object is
+                  replaced.
                 type: object
               replicationFactor:
-                description: Copies of each partition, as read from the broker.
+                description: Replicas of each partition, as read from the broker.
                 format: uint32
                 maximum: 4294967295.0
                 minimum: 0.0

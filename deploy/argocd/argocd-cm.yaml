@@ -16,7 +16,9 @@ data:
         return { status = "Progressing", message = condition.message }
       end
     end
-    return { status = "Healthy", message = status.message }
+    local spec = obj.spec or {}
+    local suspended = spec.paused or status.reason == "Stopped" or status.reason == "ClusterStopped"
+    return { status = suspended and "Suspended" or "Healthy", message = status.message }
   resource.customizations.health.rivven.io_RivvenBackup: *health
   resource.customizations.health.rivven.io_RivvenConnect: *health
   resource.customizations.health.rivven.io_RivvenRestore: *health

@@ -359,6 +359,8 @@ impl<Step> Decision<Step> {
                     reason.remedy()
                 ),
             ),
+            // The spec asks for it, so a deployment must not wait until Monday.
+            None if matches!(reason, Reason::Stopped | Reason::ClusterStopped) => return None,
             _ if !is_ready || reason == Reason::Applying => {
                 (ConditionType::Reconciling, reason, self.message.clone())
             }

@@ -8,10 +8,7 @@ mod files;
 mod http;
 mod listener;
 mod log;
-// The operator's parser, so that both accept the same files and give the same reasons.
-#[allow(dead_code)]
-#[path = "../../src/broker/pem.rs"]
-mod pem;
+
 mod relay;
 mod shutdown;
 mod slots;

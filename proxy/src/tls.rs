@@ -15,7 +15,11 @@ use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use crate::files::Files;
-use crate::pem;
+
+// The operator's parser, so that both accept the same files and give the same reasons.
+#[allow(dead_code)]
+#[path = "../../src/broker/pem.rs"]
+mod pem;
 
 #[derive(Clone)]
 pub(crate) struct Tls {

@@ -238,7 +238,7 @@ impl Metrics {
     }
 
     /// Records how far a continuous backup is behind. `None`: it is not supposed to run.
-    pub(crate) fn backup_behind(&self, namespace: &str, name: &str, behind: Option<Duration>) {
+    pub fn backup_behind(&self, namespace: &str, name: &str, behind: Option<Duration>) {
         let (family, labels) = (&self.series.backup_behind, object(namespace, name));
         if let Some(behind) = behind {
             family

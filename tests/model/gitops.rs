@@ -144,7 +144,7 @@ impl Tools {
             let (kstatus, (health, _)) = (kstatus(&object), self.argo.health(&object));
             *told.entry((kstatus, health.clone())).or_default() += 1;
             let alike = match kstatus {
-                "Current" => health == "Healthy",
+                "Current" => health == "Healthy" || health == "Suspended",
                 "InProgress" => health == "Progressing",
                 "Failed" => health == "Degraded" || health == "Suspended",
                 // Argo CD does not ask the script about these.
@@ -190,7 +190,7 @@ async fn tools_wait_for_what_is_worked_on_and_see_what_was_refused() {
         .await;
     tools.world.start(|_| {});
     tools
-        .expect(CLUSTERS, "x", "Current", "Healthy", "1 of 1 brokers ready")
+        .expect(CLUSTERS, "x", "Current", "Healthy", "1 of 1 broker ready")
         .await;
     tools
         .expect(TOPICS, "orders", "Current", "Healthy", "")
@@ -258,7 +258,14 @@ async fn tools_wait_for_what_is_worked_on_and_see_what_was_refused() {
         &json!({ "paused": true, "config": { "logLevel": "debug" } }),
     );
     tools
-        .expect(CLUSTERS, "x", "Failed", "Suspended", "paused")
+        .expect(CLUSTERS, "x", "Current", "Suspended", "paused")
         .await;
     tools.never_took_for_done_what_was_not();
+
+    change(&tools.world, &json!({ "paused": false, "stopped": true }));
+    for (resource, name) in [(CLUSTERS, "x"), (TOPICS, "orders")] {
+        tools
+            .expect(resource, name, "Current", "Suspended", "stopped")
+            .await;
+    }
 }

@@ -131,7 +131,7 @@ fn the_admission_policy_knows_whatever_the_operator_may_write() {
 #[test]
 fn pods_are_evicted_and_never_written() {
     let rules = rules();
-    assert_eq!(rules["pods"], ["list", "watch", "delete"]);
+    assert_eq!(rules["pods"], ["get", "list", "watch", "delete"]);
     assert_eq!(rules["pods/eviction"], ["create"]);
 }
 

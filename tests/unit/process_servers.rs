@@ -464,6 +464,7 @@ fn everything_counted() -> Metrics {
         new_gaps: 0,
     };
     metrics.backup("a", "x", &last);
+    metrics.backup_behind("a", "x", Some(Duration::ZERO));
     let volumes = BTreeMap::from([(
         0,
         Figures {

@@ -87,9 +87,10 @@ pub fn sound<S: PartialEq + std::fmt::Debug>(
         says_ready || d.phase != Phase::Ready,
         "phase Ready, and the condition is not"
     );
+    let is_stopped = matches!(d.reason, Reason::Stopped | Reason::ClusterStopped);
     let is_done = d.unfinished().is_none();
     hold!(
-        is_done == (d.phase == Phase::Ready && !refused),
+        is_done == ((d.phase == Phase::Ready || is_stopped) && !refused),
         "tools take it for done: {is_done}"
     );
     if d.phase == Phase::Ready {

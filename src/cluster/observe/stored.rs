@@ -80,9 +80,11 @@ pub(super) async fn read_stored<'a>(
         let first_pod = broker_pod(&observer.caches, key, 0)
             .filter(|_| is_first_pod)
             .map(|pod| pod::facts(&pod));
+        // While a volume is rescued, only the ConfigMap records the image.
+        let recorded = own_map.filter(|_| own.is_none()).map(History::of);
         default_image::resolve(
             &mut requested.spec,
-            &history,
+            recorded.as_ref().unwrap_or(&history),
             first_pod.as_ref(),
             &observer.settings.allowed,
         );

@@ -1,8 +1,11 @@
 //! Brokers that serve TLS: certificates come, are renewed and change their authority, and none cuts
 //! brokers off.
 
+use crate::one_broker::{reports, restart_operator, running};
 use crate::support::cluster::Clustered;
-use crate::support::{World, as_wanted, cluster, pods, restarted, status, topic, until};
+use crate::support::{
+    Served, World, as_wanted, change, cluster, pods, restarted, status, topic, until,
+};
 use k8s_openapi::ByteString;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
@@ -19,7 +22,7 @@ fn authority(name: &str) -> Authority {
 }
 
 /// Puts a certificate for `names` into the Secret `brokers`.
-fn put(world: &World<Clustered>, by: &Authority, names: &str, trusted: &str) {
+fn put<B: Served>(world: &World<B>, by: &Authority, names: &str, trusted: &str) {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec![names.to_owned()])
         .unwrap()
@@ -36,7 +39,7 @@ fn put(world: &World<Clustered>, by: &Authority, names: &str, trusted: &str) {
     );
 }
 
-fn secret(world: &World<Clustered>, name: &str, data: &[(&str, &str)]) {
+fn secret<B: Served>(world: &World<B>, name: &str, data: &[(&str, &str)]) {
     let data: serde_json::Map<String, Value> = data
         .iter()
         .map(|(key, text)| {
@@ -278,4 +281,33 @@ async fn a_certificate_is_asked_of_an_issuer_and_waited_for() {
     );
     as_wanted(&world).await;
     assert_eq!(status(&world)["ready"], "3/3");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_proxy_gets_a_new_image_only_with_another_restart() {
+    let (mut world, ca) = (running().await, authority("first"));
+    let image = |world: &World| world.sim.list("pods")[0]["spec"]["containers"][1]["image"].clone();
+    put(&world, &ca, NAMES, &ca.pem());
+    change(
+        &world,
+        &json!({ "tls": { "enabled": true, "certSecretName": "brokers" } }),
+    );
+    reports(&world, "AsWanted").await;
+    let before = pods(&world);
+
+    world.image = "operator:newer";
+    restart_operator(&mut world).await;
+    change(
+        &world,
+        &json!({ "networkPolicy": { "clientsFrom": ["shop"] } }),
+    );
+    reports(&world, "AsWanted").await;
+    assert_eq!(
+        (image(&world), pods(&world)),
+        (json!("operator:test"), before)
+    );
+
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    reports(&world, "AsWanted").await;
+    assert_eq!(image(&world), "operator:newer");
 }

@@ -116,6 +116,8 @@ pub struct World<B: Served = Fleet> {
     pub may_write: MayWrite,
     /// What specs may ask for.
     pub allowed: Allowed,
+    /// The operator's own image.
+    pub image: &'static str,
     watchdog: Option<JoinHandle<()>>,
 }
 
@@ -142,6 +144,7 @@ impl<B: Served> World<B> {
             kubelet: None,
             may_write: Arc::new(|| Rights::Everything),
             allowed: Allowed::default(),
+            image: "operator:test",
             watchdog: None,
         }
     }
@@ -172,6 +175,7 @@ impl<B: Served> World<B> {
             kubelet: self.kubelet.clone(),
             may_write: Arc::clone(&self.may_write),
             allowed: self.allowed.clone(),
+            image: self.image,
         };
         let sim = self.sim.clone();
         self.watchdog = Some(tokio::spawn(async move {
@@ -308,6 +312,7 @@ struct Operator {
     kubelet: Option<Kubelet>,
     may_write: MayWrite,
     allowed: Allowed,
+    image: &'static str,
 }
 
 impl Operator {
@@ -326,7 +331,7 @@ impl Operator {
             let observer = Observer::new(looking, caches, brokers, "cluster.local".to_owned())
                 .with_kubelets(kubelets)
                 .with_allowed(self.allowed.clone())
-                .with_backup_image(Some("operator:test"));
+                .with_backup_image(Some(self.image));
             Context::new(observer, executor, self.metrics.clone(), self.resync)
                 .with_clock(move || sim.now())
                 .injecting_panics(true)

@@ -895,8 +895,8 @@ spec:
                 type: object
               allowedNamespaces:
                 description: >-
-                  Other namespaces whose RivvenTopics and RivvenConnects may refer to this
-                  cluster. `*` allows all.
+                  Other namespaces whose topics and connectors may refer to this cluster. `*`
+                  allows all.
                 items:
                   maxLength: 63
                   minLength: 1
@@ -1373,7 +1373,7 @@ spec:
                       Namespaces that may reach the client port, in addition to the cluster's own and
                       `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or
                       without the annotation `rivven.io/clients` admit all clients. To admit external
-                      clients when it is set, add your own NetworkPolicy.
+                      clients when it is set, add your own `NetworkPolicy`.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1387,7 +1387,7 @@ spec:
                     description: "Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. If false, only your own policies restrict access."
                     type: boolean
                   ingressFrom:
-                    description: "Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A controller on the host network matches no namespace: admit its nodes with your own NetworkPolicy."
+                    description: "Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A controller on the host network matches no namespace: admit its nodes with your own `NetworkPolicy`."
                     items:
                       maxLength: 63
                       minLength: 1

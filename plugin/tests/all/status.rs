@@ -363,7 +363,7 @@ fn commands_that_are_suggested_look_where_this_one_did() {
     let restarted = said(&format!("restart c --kubeconfig {path}"));
     assert!(
         restarted.ends_with(&format!(
-            "To go on: kubectl rivven --kubeconfig {path} resume c"
+            "To resume: kubectl rivven --kubeconfig {path} resume c"
         )),
         "{restarted}"
     );

@@ -387,3 +387,18 @@ async fn a_closed_window_is_waited_for() {
     );
     assert!(steps[1].contains(&format!("T{hour:02}:00:0")), "{said:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn turning_tls_on_is_one_restart_and_names_the_clients() {
+    let (world, terminal) = at_rest::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22" })).await;
+    let said = plan(
+        &world,
+        &terminal,
+        &json!({ "tls": { "enabled": true, "certSecretName": "brokers" } }),
+    );
+    assert_eq!(said.out.matches("restart broker 0").count(), 1, "{said:?}");
+    assert!(
+        said.out.contains("Applications must connect with TLS"),
+        "{said:?}"
+    );
+}

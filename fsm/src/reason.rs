@@ -159,7 +159,7 @@ reasons! {
     /// `storage.autoExpand.max` allows.
     VolumesAtMaximum => "Raise `storage.autoExpand.max`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
     /// Volume usage could not be read from the kubelet.
-    VolumeFiguresMissing => "Fix what the message names: see docs/clusters.md#expand-the-volume.",
+    VolumeFiguresMissing => "Fix what the message names: see docs/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.
     HandingOver => "Wait.",
     /// A disruption budget blocks the eviction of a broker.

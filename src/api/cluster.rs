@@ -66,7 +66,9 @@ pub struct RivvenClusterSpec {
         regex(pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")
     )]
     pub version: String,
-    /// Image. A tag or a digest in it wins over `version`.
+    /// Image. A tag or a digest in it wins over `version`. With the default and a released version,
+    /// the operator uses `ghcr.io/hupe1980/rivvend`, unless the cluster has pulled the default
+    /// image before.
     #[serde(default = "image")]
     #[schemars(
         length(min = 1, max = 255),

@@ -186,7 +186,7 @@ async fn tools_wait_for_what_is_worked_on_and_see_what_was_refused() {
         argo: Argo::new(),
     };
     tools
-        .expect(CLUSTERS, "x", "InProgress", "Progressing", "not looked at")
+        .expect(CLUSTERS, "x", "InProgress", "Progressing", "not processed")
         .await;
     tools.world.start(|_| {});
     tools

@@ -94,6 +94,7 @@ fn fields() -> Vec<(&'static str, Value)> {
         ("securityContext.assignedByPlatform", json!(true)),
         ("tls", json!({ "enabled": true, "certSecretName": "x" })),
         ("paused", json!(true)),
+        ("stopped", json!(true)),
         ("minReadySeconds", json!(30)),
         (
             "maintenanceWindows",

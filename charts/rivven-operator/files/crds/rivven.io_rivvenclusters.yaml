@@ -1177,7 +1177,10 @@ spec:
                 type: object
               image:
                 default: ghcr.io/hupe1980/rivven
-                description: Image. A tag or a digest in it wins over `version`.
+                description: >-
+                  Image. A tag or a digest in it wins over `version`. With the default and a
+                  released version, the operator uses `ghcr.io/hupe1980/rivvend`, unless the cluster
+                  has pulled the default image before.
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$

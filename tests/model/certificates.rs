@@ -1,7 +1,7 @@
 //! Brokers that serve TLS: certificates come, are renewed and change their authority, and none cuts
 //! brokers off.
 
-use crate::one_broker::{reports, restart_operator, running};
+use crate::one_broker::{restart_operator, running};
 use crate::support::cluster::Clustered;
 use crate::support::{
     Served, World, as_wanted, change, cluster, pods, restarted, status, topic, until,
@@ -286,13 +286,16 @@ async fn a_certificate_is_asked_of_an_issuer_and_waited_for() {
 #[tokio::test(start_paused = true)]
 async fn the_proxy_gets_a_new_image_only_with_another_restart() {
     let (mut world, ca) = (running().await, authority("first"));
-    let image = |world: &World| world.sim.list("pods")[0]["spec"]["containers"][1]["image"].clone();
+    let image = |world: &World| {
+        world.sim.list("statefulsets.apps")[0]["spec"]["template"]["spec"]["containers"][1]["image"]
+            .clone()
+    };
     put(&world, &ca, NAMES, &ca.pem());
     change(
         &world,
         &json!({ "tls": { "enabled": true, "certSecretName": "brokers" } }),
     );
-    reports(&world, "AsWanted").await;
+    world.settle().await.unwrap();
     let before = pods(&world);
 
     world.image = "operator:newer";
@@ -301,13 +304,13 @@ async fn the_proxy_gets_a_new_image_only_with_another_restart() {
         &world,
         &json!({ "networkPolicy": { "clientsFrom": ["shop"] } }),
     );
-    reports(&world, "AsWanted").await;
+    world.settle().await.unwrap();
     assert_eq!(
         (image(&world), pods(&world)),
         (json!("operator:test"), before)
     );
 
     change(&world, &json!({ "config": { "logLevel": "debug" } }));
-    reports(&world, "AsWanted").await;
+    world.settle().await.unwrap();
     assert_eq!(image(&world), "operator:newer");
 }

@@ -261,10 +261,7 @@ fn volumes_that_have_just_grown_do_not_grow_by_themselves() {
     let (status, _, message) =
         said(&grown(false, 30, 80)).unwrap_or_else(|| panic!("nothing is said"));
     assert_eq!(status, ConditionStatus::True);
-    assert!(
-        message.ends_with(" at 2024-10-04T06:00:00Z."),
-        "{message}"
-    );
+    assert!(message.ends_with(" at 2024-10-04T06:00:00Z."), "{message}");
 }
 
 #[test]

@@ -47,7 +47,8 @@ pub(super) async fn observe(
             ..Checked::default()
         };
     };
-    let desired = render::image_check::job(input);
+    // The requested revision has the image that the broker would get, also if the spec names none.
+    let desired = render::image_check::job(&stored.requested.input(input));
     let check = match (compare_job(Some(&desired), live.as_ref(), key.uid), &live) {
         (Some(Presence::Current), Some(job)) => progress(observer, key.namespace, job).await,
         (Some(Presence::Foreign { owner }), _) => ImageCheck::Blocked {

@@ -14,6 +14,7 @@ use super::error::Error;
 use super::session::{Session, limited};
 use super::tls::Tls;
 
+const FIRST_RECORDS: usize = 100;
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The temporary topic for the test record.
@@ -75,21 +76,31 @@ pub async fn first_records(
     topic: String,
 ) -> Result<Vec<(u64, Vec<u8>)>, Error> {
     let session = connect(broker, tls).await?;
-    let read = Wire::Consume {
-        topic,
-        partition: 0,
-        offset: 0,
-        max_messages: 100,
-        isolation_level: None,
-        max_wait_ms: None,
-    };
-    match limited(session.connection.exchange(read)).await? {
-        Response::Messages { messages } => Ok(messages
-            .into_iter()
-            .map(|record| (record.offset, record.value.into()))
-            .collect()),
-        other => Err(unexpected("consume", &other)),
+    let mut records: Vec<(u64, Vec<u8>)> = Vec::new();
+    // The released broker answers each request from one segment only.
+    while records.len() < FIRST_RECORDS {
+        let read = Wire::Consume {
+            topic: topic.clone(),
+            partition: 0,
+            offset: records
+                .last()
+                .map_or(0, |(offset, _)| offset.saturating_add(1)),
+            max_messages: 100,
+            isolation_level: None,
+            max_wait_ms: None,
+        };
+        match limited(session.connection.exchange(read)).await? {
+            Response::Messages { messages } if messages.is_empty() => break,
+            Response::Messages { messages } => records.extend(
+                messages
+                    .into_iter()
+                    .map(|record| (record.offset, record.value.into())),
+            ),
+            other => return Err(unexpected("consume", &other)),
+        }
     }
+    records.truncate(FIRST_RECORDS);
+    Ok(records)
 }
 
 async fn connect((host, port): (String, u16), tls: Option<Tls>) -> Result<Session, Error> {

@@ -79,6 +79,12 @@ pub(crate) fn test(cluster: Cluster) -> Result<()> {
                 .args(["get", "pods,rivven", "-A", "-o", "wide"])
                 .show();
         })?;
+    let exchange = "kubectl -n rivven-system exec deployment/rivven-operator -- /rivven-operator exchange --broker rivven-quickstart.default.svc:9292 --topic orders";
+    let read = shell(
+        cluster,
+        &format!("{exchange} --text after-the-gap; {exchange} --read"),
+    )?;
+    ensure!(read.contains("after-the-gap"), "{read}");
     // Only the chart's CRDs have selectable fields.
     let of = |name| {
         shell(

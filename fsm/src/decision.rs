@@ -366,7 +366,7 @@ impl<Step> Decision<Step> {
                     reason.remedy()
                 ),
             ),
-            // The spec asks for it, so a deployment must not wait until Monday.
+            // The spec asks for it, so nothing is left to reconcile.
             None if matches!(reason, Reason::Stopped | Reason::ClusterStopped) => return None,
             _ if !is_ready || reason == Reason::Applying => {
                 (ConditionType::Reconciling, reason, self.message.clone())

@@ -265,7 +265,7 @@ async fn tools_wait_for_what_is_worked_on_and_see_what_was_refused() {
     change(&tools.world, &json!({ "paused": false, "stopped": true }));
     for (resource, name) in [(CLUSTERS, "x"), (TOPICS, "orders")] {
         tools
-            .expect(resource, name, "Current", "Suspended", "stopped")
+            .expect(resource, name, "InProgress", "Suspended", "stopped")
             .await;
     }
 }

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: rivven-operator
-description: Kubernetes operator for Rivven clusters, topics and connectors
+description: Kubernetes operator for Rivven clusters, topics, connectors and backups
 type: application
 version: 0.1.0
 appVersion: "0.1.0"

@@ -17,7 +17,7 @@ replicas: 1
 # Without it, an upgrade stops the old operator before it starts the new one.
 leaderElection: true
 
-# Empty: all namespaces, with a ClusterRole. Otherwise a Role in each of these, and nothing cluster-wide.
+# Empty: all namespaces, with a ClusterRole. Otherwise a Role in each of these.
 watchNamespaces: []
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
@@ -77,14 +77,14 @@ volumeFigures:
 
 serviceAccount:
   create: true
-  # Empty: the name of the release if created here, else `default`.
+  # Empty: the name of the Deployment if the chart creates the account, else `default`.
   name: ""
   annotations: {}
 
 crds:
   # Installed and upgraded with the chart.
   enabled: true
-  # Kept when the chart is uninstalled: deleting a definition deletes every cluster, topic and connector with it.
+  # Kept when the chart is uninstalled: deleting a definition deletes every object of its kind.
   keep: true
   # ClusterRoles rivven-view, rivven-edit and rivven-admin, which add to Kubernetes' own view, edit and admin.
   roles: true

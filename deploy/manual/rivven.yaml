@@ -1,6 +1,6 @@
 # One released broker without the operator: kubectl apply -f deploy/manual/
 #
-# Nothing here deletes old records, restarts in order, grows the volume or tells what is wrong: the operator does.
+# Without the operator, nothing deletes expired records, expands the volume or reports faults.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -26,12 +26,12 @@ spec:
       labels:
         app.kubernetes.io/name: rivven
       annotations:
-        # The position up to which the broker takes its write-ahead log for replayed: all of it. What a replay would add is
-        # in the segments already, and it would make older records unreadable.
+        # Marks the whole write-ahead log as replayed. The segments already hold its records, and a replay after a kill
+        # would make older records unreadable.
         rivven.io/replayed-lsn: "18446744073709551615"
     spec:
       automountServiceAccountToken: false
-      # Variables that Kubernetes makes for a Service named rivven would be read as the broker's own.
+      # The broker would read the variables that Kubernetes sets for the Service rivven as its own settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext:
@@ -62,7 +62,7 @@ spec:
               value: 0.0.0.0:9090
             - name: RIVVEN_DATA_DIR
               value: /data
-            # Release 0.0.22 has no way to create a user: without this nobody could do anything. The NetworkPolicy below limits who connects.
+            # Release 0.0.22 cannot create users, so it would refuse every client. The NetworkPolicy below limits who connects.
             - name: RIVVEN_NO_REQUIRE_AUTH
               value: "true"
             - name: NO_COLOR
@@ -101,7 +101,7 @@ spec:
               port: metrics
             periodSeconds: 10
             timeoutSeconds: 5
-          # /health says nothing of the client port.
+          # /health does not check the client port.
           readinessProbe:
             tcpSocket:
               port: client

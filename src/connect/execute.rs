@@ -172,7 +172,8 @@ async fn start_sinks(
         };
         let mut deployments = view.observation.workers.iter().flat_map(|w| &w.deployment);
         let is_running = deployments.any(|deployment| deployment.runs.contains(id));
-        let existed = is_running || connect.metadata.generation == Some(1);
+        let existed =
+            is_running || view.unmatched.contains(id) || connect.metadata.generation == Some(1);
         let start = |topic: &str, committed| {
             let by_pattern = sink.topics.iter().all(|name| name != topic);
             let is_newer = may_be_newer_than_sink(committed, by_pattern, existed);

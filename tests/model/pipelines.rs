@@ -79,6 +79,22 @@ async fn latest_keeps_the_first_records_of_a_topic_that_matches_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn latest_keeps_the_first_records_of_the_first_topic_that_an_added_sink_matches() {
+    let world = one_of_each().await;
+    let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
+    let spec = json!({ "sources": [source], "sinks": [sink("latest", "new.*")] });
+    apply(&world, spec).await;
+    assert_eq!(
+        world.status(CONNECTS, "p")["connectors"][1]["state"],
+        "Refused"
+    );
+    create_topic(&world, "new.orders");
+    world.fleet.publish("new.orders", 1, 5, None);
+    world.pass(400).await;
+    assert_eq!(world.fleet.flushed_offsets("latest", "new.orders"), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn checkpoints_of_sources_do_not_expire() {
     let world = one_of_each().await;
     for topic in ["other", CHECKPOINT] {

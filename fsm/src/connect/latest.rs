@@ -11,8 +11,9 @@ pub enum Committed {
 /// Returns true if the partition may have appeared after the sink was added. Its records are then
 /// new to the sink, and starting at its end would skip them.
 ///
-/// `by_pattern`: the sink does not name the topic. `sink_existed`: a worker runs the sink, or it has
-/// been in the spec from the start. Offsets prove the same for a sink that was disabled or is moving.
+/// `by_pattern`: the sink does not name the topic. `sink_existed`: a worker runs the sink, it has
+/// been waiting for a first topic, or it has been in the spec from the start. Offsets prove the same
+/// for a sink that was disabled or is moving.
 pub const fn may_be_newer_than_sink(
     committed: Committed,
     by_pattern: bool,

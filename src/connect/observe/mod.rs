@@ -164,6 +164,7 @@ fn initial_view(
         cluster: spec.cluster_ref.name.clone(),
         token: None,
         reads: BTreeMap::new(),
+        unmatched: view::unmatched_sinks(connect),
         stats: BTreeMap::new(),
         slots: slots::current(connect, &BTreeMap::new()),
     }

@@ -1,11 +1,12 @@
 //! The view that the stages of observing a connect fill in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_fsm::connect::{self as fsm, Connector, Object, Role};
 use serde_json::Value;
 
 use crate::api::RivvenConnect;
+use crate::api::connect::ConnectorType;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::broker::{BrokerAddress, ConnectorStats, Token};
 
@@ -27,6 +28,8 @@ pub struct ConnectView {
     pub token: Option<Token>,
     /// The topics that each sink reads.
     pub(crate) reads: BTreeMap<Connector, Vec<String>>,
+    /// The sinks whose patterns matched no topic in the previous reconcile of the same spec.
+    pub(crate) unmatched: BTreeSet<Connector>,
     pub(crate) stats: BTreeMap<Connector, ConnectorStats>,
     /// The replication slot of each PostgreSQL source, by its name.
     pub(crate) slots: BTreeMap<String, String>,
@@ -55,6 +58,24 @@ pub(super) fn enabled_connectors(connect: &RivvenConnect) -> impl Iterator<Item 
             .filter(|sink| sink.enabled)
             .map(sink_id),
     )
+}
+
+/// Returns the sinks that the status reports as waiting for a first matching topic. The status is
+/// overwritten before steps run, so they cannot read this themselves.
+pub(super) fn unmatched_sinks(connect: &RivvenConnect) -> BTreeSet<Connector> {
+    let is_unmatched = |message: &str| message.starts_with("topics: no topic matches");
+    connect
+        .status
+        .iter()
+        .filter(|status| status.observed_generation == connect.metadata.generation)
+        .flat_map(|status| &status.connectors)
+        .filter(|connector| connector.type_ == ConnectorType::Sink)
+        .filter(|sink| sink.message.as_deref().is_some_and(is_unmatched))
+        .map(|sink| Connector {
+            role: Role::Sink,
+            name: sink.name.clone(),
+        })
+        .collect()
 }
 
 pub(super) fn source_id(source: &SourceConnector) -> Connector {

@@ -249,3 +249,23 @@ async fn an_interrupted_snapshot_and_a_database_crash_lose_nothing() {
             .contains(&json!(["delete", { "id": "3" }]))
     );
 }
+
+#[tokio::test]
+async fn a_table_that_left_the_publication_is_copied_again() {
+    let broker = Broker::start().await;
+    let database =
+        Postgres::start("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    let mut worker = Worker::source(&broker, &database.source(&json!(["t"])));
+    worker.processed("in", 1).await;
+    // Streaming starts only when the checkpoint says that the table is copied.
+    database.sql("INSERT INTO t VALUES (2)");
+    worker.processed("in", 2).await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+
+    database.sql("ALTER PUBLICATION rivven_pub DROP TABLE t");
+    database.sql("INSERT INTO t VALUES (3)");
+    worker.process.restart();
+    worker.processed("in", 3).await;
+    let changes = broker.changes(TOPIC, 5).await;
+    assert!(changes.contains(&json!(["insert", { "id": "3" }])));
+}

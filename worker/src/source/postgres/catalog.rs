@@ -20,7 +20,8 @@ pub(crate) struct Description {
     pub(crate) row_filter: Option<String>,
     is_partitioned: bool,
     is_partition: bool,
-    is_published: bool,
+    /// At the time of the query, so before [`prepare`] adds missing tables.
+    pub(crate) is_published: bool,
     has_identity: bool,
 }
 

@@ -157,10 +157,12 @@ impl Postgres {
             has_slot: true,
             ..saved.clone()
         };
-        // A table that is no longer selected misses changes, and needs a new copy if it returns.
-        checkpoint
-            .copied
-            .retain(|oid| tables.iter().any(|table| table.description.oid == *oid));
+        // A table that is not selected or not published misses changes, and needs a new copy.
+        checkpoint.copied.retain(|oid| {
+            tables
+                .iter()
+                .any(|table| table.description.oid == *oid && table.description.is_published)
+        });
         if self.copy_again.load(Ordering::Relaxed) {
             checkpoint.copied.clear();
         }

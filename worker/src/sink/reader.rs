@@ -197,6 +197,14 @@ impl<'a> Reader<'a> {
                 (next, steps) = (next + 1, steps + 1);
             }
         }
+        // The broker answers the same for a record whose checksum is wrong.
+        if steps > 0 {
+            tracing::warn!(
+                "sink {} found no record at {steps} of the offsets {}..{next} of {partition}: that is normal after transactions and compaction; otherwise see the broker's log",
+                self.context.status.name,
+                cursor.next
+            );
+        }
         Ok(Batch {
             partition,
             records,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rivven_protocol::Request;
+use rivven_protocol::{Request, Response};
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
@@ -207,4 +207,59 @@ async fn records_that_exceed_one_response_together_are_delivered() {
     sink["config"]["batch_timeout_ms"] = json!(0);
     Worker::sink(&broker, &sink).processed("out", 2).await;
     assert!(receiver.bodies().concat().len() > 11_000_000);
+}
+
+#[tokio::test]
+async fn an_offset_without_a_record_is_logged_and_passed() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    broker.create("t", 1).await;
+    let Response::ProducerIdInitialized {
+        producer_id,
+        producer_epoch,
+    } = broker
+        .request(Request::InitProducerId { producer_id: None })
+        .await
+    else {
+        panic!("no producer id")
+    };
+    // The record gets offset 0, and the marker of the commit offset 1.
+    for request in [
+        Request::BeginTransaction {
+            txn_id: "txn".into(),
+            producer_id,
+            producer_epoch,
+            timeout_ms: None,
+        },
+        Request::AddPartitionsToTxn {
+            txn_id: "txn".into(),
+            producer_id,
+            producer_epoch,
+            partitions: vec![("t".into(), 0)],
+        },
+        Request::TransactionalPublish {
+            txn_id: "txn".into(),
+            topic: "t".into(),
+            partition: Some(0),
+            key: None,
+            value: "1".into(),
+            producer_id,
+            producer_epoch,
+            sequence: 0,
+            leader_epoch: None,
+        },
+        Request::CommitTransaction {
+            txn_id: "txn".into(),
+            producer_id,
+            producer_epoch,
+        },
+    ] {
+        broker.request(request).await;
+    }
+    broker.publish("t", 0, ["2"]).await;
+    let worker = Worker::sink(&broker, &webhook(&receiver, "t"));
+    worker.processed("out", 2).await;
+    assert_eq!(receiver.bodies(), ["1", "2"]);
+    let log = worker.process.log();
+    assert!(log.contains("no record at 1 of the offsets 1..3 of t/0"));
 }

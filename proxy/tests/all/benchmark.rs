@@ -1,4 +1,5 @@
-//! Throughput and memory. `RIVVEN_BENCHMARK_SCALE=3` gives the long form.
+//! Throughput and memory. `RIVVEN_BENCHMARK_SCALE=3` gives the long form, which alone checks the
+//! throughput: the short one measures a single pair beside other tests.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use crate::support::process::in_time;
 
 const PRODUCERS: usize = 64;
 const MAX_KIB: u32 = 32 * 1024;
+const MIN_RATIO: f64 = 0.9;
 
 fn scale() -> u32 {
     std::env::var("RIVVEN_BENCHMARK_SCALE").map_or(1, |scale| scale.parse().unwrap())
@@ -39,7 +41,7 @@ async fn throughput<C: Client>(producers: &mut [C], between: impl Fn(&C)) -> f64
 }
 
 #[tokio::test]
-async fn producers_through_the_proxy_keep_up_with_plaintext() {
+async fn producers_are_measured_against_plaintext_and_take_little_memory() {
     let pod = Pod::new();
     let (proxy, _broker) = pod.start().await;
     let (mut plain, mut secure) = (Vec::new(), Vec::new());
@@ -74,9 +76,13 @@ async fn producers_through_the_proxy_keep_up_with_plaintext() {
         }
         ratios.sort_by(f64::total_cmp);
         let (median, peak) = (ratios[ratios.len() / 2], proxy.peak_kib());
-        println!("{PRODUCERS} {clients} producers: median ratio {median:.2}, peak RSS {peak} KiB");
+        let (pairs, is_checked) = (ratios.len(), scale() > 1 && !quickack);
+        let check = if is_checked { "checked" } else { "not checked" };
+        println!(
+            "{PRODUCERS} {clients} producers: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB"
+        );
         assert!(peak < MAX_KIB);
-        assert!(scale() == 1 || quickack || median >= 0.9);
+        assert!(!is_checked || median >= MIN_RATIO);
     }
 }
 

@@ -65,7 +65,11 @@ impl State {
                 history.cut(archive, of, wanted.timestamp_millis()).await?;
             }
         }
-        let is_before_next = |entry: &Entry| next.bases.is_empty() || entry.first <= next.newest;
+        if !next.bases.is_empty() {
+            let choices = next.bases.iter().map(|base| base.notes.choice.clone());
+            state.next_points = Some((next.newest, choices.collect()));
+        }
+        let is_before_next = |entry: &Entry| entry.first <= next.newest || !next.covers(entry);
         let entries =
             journal::list(archive, |entry| state.lacks(entry) && is_before_next(entry)).await?;
         state.replay(archive, &entries, readable).await?;
@@ -115,6 +119,13 @@ impl State {
             }
         }
         Ok(state)
+    }
+
+    /// Whether one of the restore points has chosen all topics that a file may hold.
+    fn covers(&self, entry: &Entry) -> bool {
+        self.bases
+            .iter()
+            .any(|base| base.notes.backup == entry.backup || base.notes.choice.is_everything())
     }
 
     /// Whether a file may hold something that the restore points do not.

@@ -10,6 +10,7 @@ use crate::archive::{Archive, intact};
 use crate::journal::{Change, Chunk, Entry, Stamp, Step};
 use crate::manifest::{Manifest, Notes};
 use crate::point::{self, Groups};
+use crate::topics::Choice;
 
 /// No broker has a topic with more, so such a number must not be allocated.
 const MOST_PARTITIONS: u32 = 100_000;
@@ -54,6 +55,9 @@ pub(crate) struct State {
     pub(super) damaged_point: Option<String>,
     /// The time to stop at.
     pub(super) wanted: Option<DateTime<Utc>>,
+    /// How far the journal was at the restore points after that time, and which topics they chose.
+    /// Later files count for the other topics only.
+    pub(super) next_points: Option<(Stamp, Vec<Choice>)>,
 }
 
 impl State {
@@ -159,10 +163,16 @@ impl State {
         step: &Step,
     ) -> Result<()> {
         let is_late = self.wanted.is_some_and(|wanted| step.time > wanted);
+        let left_to_next = self
+            .next_points
+            .clone()
+            .filter(|(journal, _)| file.0.first > *journal)
+            .map_or_else(Vec::new, |(_, choices)| choices);
         for (name, changes) in &step.topics {
-            if self
-                .base_of(name)
-                .is_some_and(|base| step.stamp <= base.notes.journal)
+            if left_to_next.iter().any(|choice| choice.has(name))
+                || self
+                    .base_of(name)
+                    .is_some_and(|base| step.stamp <= base.notes.journal)
             {
                 continue;
             }
@@ -183,9 +193,11 @@ impl State {
         }
         self.applied = self.applied.max(step.stamp);
         self.newest = self.newest.max(step.stamp);
-        self.completed = self.completed.max(step.complete);
-        if step.complete.is_some() && self.hole().is_none() {
-            self.until = self.until.max(step.complete);
+        // A step that counts for some topics only does not show that all are complete.
+        let complete = step.complete.filter(|_| left_to_next.is_empty());
+        self.completed = self.completed.max(complete);
+        if complete.is_some() && self.hole().is_none() {
+            self.until = self.until.max(complete);
             self.broken = None;
         }
         Ok(())

@@ -98,6 +98,22 @@ async fn a_moment_between_restore_points_needs_no_follower() {
 }
 
 #[tokio::test]
+async fn a_later_restore_point_of_other_topics_does_not_end_the_journal() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "").await.ok();
+    publish(&broker, "orders", 2).await;
+    publish(&broker, "payments", 2).await;
+    let (until, everything) = (until_now().await, broker.everything().await);
+    publish(&broker, "payments", 1).await;
+    site.create(&broker, "--backup-name hourly --topics orders")
+        .await
+        .ok();
+    publish(&broker, "orders", 1).await;
+    site.follow(&broker.address, 1).await.caught_up().await;
+    assert_eq!(site.restored(&until).await.everything().await, everything);
+}
+
+#[tokio::test]
 async fn a_deleted_topic_is_restored_into_the_followed_broker_and_the_restore_resumes() {
     let (site, broker, follower) = followed_shop().await;
     publish(&broker, "orders", 2).await;

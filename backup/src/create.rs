@@ -217,12 +217,9 @@ async fn attempt(
             },
         );
     }
-    if manifest
-        .point
-        .partitions()
-        .any(|(.., partition)| partition.error.is_some())
-        && losses.is_empty()
-    {
+    let has_unread = manifest.point.partitions().any(|it| it.2.error.is_some());
+    manifest.notes.failed = has_unread || live.unmatched(choice).is_some();
+    if has_unread && losses.is_empty() {
         // The journal may have the records that could not be read now.
         manifest.notes.journal = saved.bases.last().map_or(0, |base| base.notes.journal);
     }

@@ -102,6 +102,11 @@ impl Listed {
             .as_ref()
             .is_none_or(|notes| notes.backup.as_deref() == backup)
     }
+
+    /// Each attempt of a failing Job writes a restore point. These must not displace complete ones.
+    fn counts_for(&self, backup: Option<&str>) -> bool {
+        self.may_belong_to(backup) && self.notes.as_ref().is_none_or(|notes| !notes.failed)
+    }
 }
 
 type Files = BTreeMap<String, ObjectMeta>;
@@ -223,7 +228,7 @@ impl Pruner<'_> {
                 &point.name,
                 later
                     .iter()
-                    .filter(|later| later.may_belong_to(backup))
+                    .filter(|later| later.counts_for(backup))
                     .count(),
             )
         };

@@ -26,6 +26,8 @@ pub(crate) struct Notes {
     /// The address of the broker. `None`: a rebuild wrote the point.
     pub broker: Option<String>,
     pub choice: Choice,
+    /// The run failed, because a topic was missing or a partition unreadable.
+    pub failed: bool,
     /// The last step of the journal before the run began. The clocks of two pods could not tell.
     pub journal: Stamp,
     /// Offsets that rebuilds skipped, by topic and partition.

@@ -154,6 +154,25 @@ async fn a_misspelled_topic_fails_the_backup_but_the_others_are_saved() {
 }
 
 #[tokio::test]
+async fn failed_backups_do_not_displace_complete_restore_points() {
+    let (site, broker) = (Site::new(), shop().await);
+    let complete = site.create(&broker, "--keep-last 2").await.ok();
+    for _ in 0..2 {
+        site.create(&broker, "--topics orders,paymnets --keep-last 2")
+            .await
+            .fails(1, "no topic paymnets");
+    }
+    let corrected = "--topics orders,payments --keep-last 2";
+    let second = site.create(&broker, corrected).await.ok();
+    assert_eq!(complete["point"], site.points().await[0]);
+    let third = site.create(&broker, corrected).await.ok();
+    assert_eq!(
+        site.points().await,
+        [second["point"].clone(), third["point"].clone()]
+    );
+}
+
+#[tokio::test]
 async fn a_large_record_never_ends_a_partition() {
     let sized = |offset| {
         let size = match offset {

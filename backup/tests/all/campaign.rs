@@ -83,6 +83,7 @@ async fn random_losses_cost_only_the_last_interval() {
         for _ in 0..4 {
             producers.push(tokio::spawn(produce(broker.connect().await, Duration::MAX)));
         }
+        let saved_before = Utc::now();
         follower.caught_up().await;
         if loss % 3 == 1 {
             let result = site.create(&broker, "--keep-last 1").await.ok();
@@ -122,7 +123,7 @@ async fn random_losses_cost_only_the_last_interval() {
         for record in new {
             let end = ends.entry(record.place.0).or_default();
             *end = record.place.1.max(*end);
-            if record.at < until || there.contains_key(&record.place) {
+            if record.at < until.max(saved_before) || there.contains_key(&record.place) {
                 kept.push(record);
             } else {
                 missing += 1;
@@ -140,6 +141,8 @@ async fn random_losses_cost_only_the_last_interval() {
         "{losses} losses: {all} records acknowledged, {missing} missing, the oldest {worst} ms before its loss; follower {kib} KiB"
     );
     assert!(kib < 64 << 10);
+    // One interval, and two seconds for a round. The short form runs beside other tests.
+    assert!(worst <= size(i64::MAX, 3000), "{worst} ms");
 }
 
 #[tokio::test]

@@ -274,6 +274,9 @@ fn narrated(outcome: &Outcome, is_new: bool) -> String {
             Event::Create(Object::StatefulSet) if stopped => {
                 "create the StatefulSet, which starts the brokers".to_owned()
             }
+            Event::Step(Step::OrphanStatefulSet { .. }) if stopped => {
+                "delete the StatefulSet".to_owned()
+            }
             Event::Create(object) => format!("create {}", named(*object)),
             Event::Wait(until, why) => format!("wait until {}: {}", at(*until), plain(why)),
             Event::Step(step) => match in_words(step) {

@@ -447,6 +447,7 @@ fn broker(broker: &BrokerStatus, of: &RivvenClusterStatus) -> Broker {
 fn step(name: &str, on: &str) -> String {
     match name {
         "RestartPod" => format!("restart broker {on}"),
+        "ResizePod" => format!("resize broker {on} in place"),
         "ExpandVolume" => format!("expand volume {on}"),
         "OrphanStatefulSet" => "replace the StatefulSet".to_owned(),
         other => format!("{other} {on}"),

@@ -475,3 +475,21 @@ fn watch_prints_a_phase_change() {
     watching.kill().unwrap();
     watching.wait().unwrap();
 }
+
+#[test]
+fn a_planned_resize_is_shown_in_words() {
+    let sim = model();
+    let why = ("ResizingPod", "broker 0 gets its new CPU and memory");
+    let mut object = told(
+        "RivvenCluster",
+        ("default", "x"),
+        &json!({}),
+        "Upgrading",
+        why,
+    );
+    object["status"]["plan"] = json!([{ "step": "ResizePod", "on": "0" }]);
+    put(&sim, vec![object]);
+    Terminal::at(&sim)
+        .run("status x")
+        .assert(1, &["Next resize broker 0 in place"]);
+}

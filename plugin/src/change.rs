@@ -7,6 +7,7 @@ use chrono::{SecondsFormat, Utc};
 use clap::Args;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use rivven_fsm::Reason;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -61,6 +62,12 @@ pub async fn pause(args: &NameArgs, target: &Target, paused: bool) -> Result<Exi
 pub async fn stop(args: &NameArgs, target: &Target, stopped: bool) -> Result<ExitCode, Error> {
     let name = &args.name;
     let cluster = switch(name, target, "stopped", stopped).await?;
+    if stopped && cluster["status"]["reason"] == Reason::VolumeClaimDeleted.as_str() {
+        say(&format!(
+            "The brokers of {name} do not stop yet: a volume claim was deleted, and its records are lost when its broker stops.\nTo keep them, see: kubectl rivven status {name}"
+        ))?;
+        return Ok(ExitCode::FAILURE);
+    }
     if stopped {
         say(&format!(
             "The brokers of {name} stop. Their volumes are kept."

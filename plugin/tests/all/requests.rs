@@ -98,3 +98,20 @@ fn a_restore_goes_up_to_a_time_or_a_point() {
         ["2026-01-01T12:00:00Z", "y", "s3://archive/x"]
     );
 }
+
+#[test]
+fn stop_does_not_promise_to_keep_a_deleted_claim() {
+    let sim = model();
+    let why = ("VolumeClaimDeleted", "");
+    let object = told(
+        "RivvenCluster",
+        ("default", "x"),
+        &json!({}),
+        "Degraded",
+        why,
+    );
+    put(&sim, vec![object]);
+    let said = Terminal::at(&sim).run("stop x");
+    said.assert(1, &["do not stop yet", "kubectl rivven status x"]);
+    assert!(!said.out.contains("are kept"), "{said:?}");
+}

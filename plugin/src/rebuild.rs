@@ -47,9 +47,12 @@ pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error>
             Err(error) => return Err(error.into()),
         }
     };
-    if cluster["metadata"]["annotations"][REBUILD] == request {
+    // An automatic rebuild has no annotation, and goes up to the newest record.
+    let automatic = (cluster["status"]["reason"] == "RestoreFailed").then_some("latest");
+    let earlier = cluster["metadata"]["annotations"][REBUILD].as_str();
+    if earlier.or(automatic) == Some(request) {
         say(&format!(
-            "This rebuild was already requested. To repeat a failed one, delete the Job {}.",
+            "This rebuild was already requested or started. To repeat a failed one: kubectl delete job {}",
             rivven_operator::names::restore(name)
         ))?;
     } else {

@@ -115,3 +115,16 @@ fn stop_does_not_promise_to_keep_a_deleted_claim() {
     said.assert(1, &["do not stop yet", "kubectl rivven status x"]);
     assert!(!said.out.contains("are kept"), "{said:?}");
 }
+
+#[test]
+fn a_failed_automatic_rebuild_is_repeated_by_deleting_its_job() {
+    let sim = model();
+    let rebuild = json!({ "backupRef": { "name": "b" }, "mode": "Automatic" });
+    let spec = json!({ "storage": { "rebuild": rebuild } });
+    let why = ("RestoreFailed", "");
+    let object = told("RivvenCluster", ("default", "x"), &spec, "Degraded", why);
+    put(&sim, vec![object]);
+    Terminal::at(&sim)
+        .run("rebuild x")
+        .assert(0, &["kubectl delete job rivven-x-restore"]);
+}

@@ -230,3 +230,22 @@ async fn restored_records_expire_only_after_a_confirmation() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_record_expires_until_a_rebuild_is_acknowledged() {
+    let world = protected("Automatic").await;
+    lose_volume(&world, 0);
+    rebuilt(&world).await;
+    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1, "config": { "retentionMs": 60_000 } });
+    world.sim.apply(topic("orders", &spec));
+    ready(&world, 1).await.unwrap();
+
+    world.fleet.publish("orders", 0, 5, None);
+    world.pass(600).await;
+    assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
+    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    until(&world, "expired", |_| {
+        world.fleet.read("orders", 0).0.is_empty()
+    })
+    .await;
+}

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, Utc};
+use rivven_client::Client;
 use rivven_e2e::{Place, broker, wait};
 use rivven_operator::api::Phase;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 const BROKER: &str = "rivven-x-0";
+/// The follower's interval of one second, and an upload on a busy machine.
+const MAX_LOSS_MS: i64 = 10_000;
 /// What is deleted besides the pod.
 const LOSSES: [&str; 3] = [
     "",
@@ -23,17 +26,21 @@ const LOSSES: [&str; 3] = [
 /// The value of each acknowledged record and the time of its acknowledgement, by offset.
 type Ledger = BTreeMap<u64, (String, DateTime<Utc>)>;
 
+/// Returns whether the broker has acknowledged the record.
+async fn publish(client: &mut Client, ledger: &mut Ledger) -> bool {
+    let value = Utc::now().to_rfc3339();
+    let request = client.publish_to_partition("orders", 0, None::<Vec<u8>>, value.clone());
+    let Ok(Ok(offset)) = timeout(Duration::from_secs(30), request).await else {
+        return false;
+    };
+    ledger.insert(offset, (value, Utc::now()));
+    true
+}
+
 /// Publishes until the broker is gone.
-async fn produce(place: &Place) -> Result<Ledger> {
-    let (mut client, mut ledger) = (place.connect(BROKER).await?, Ledger::new());
-    loop {
-        let value = Utc::now().to_rfc3339();
-        let publish = client.publish_to_partition("orders", 0, None::<Vec<u8>>, value.clone());
-        let Ok(Ok(offset)) = timeout(Duration::from_secs(30), publish).await else {
-            return Ok(ledger);
-        };
-        ledger.insert(offset, (value, Utc::now()));
-    }
+async fn produce(mut client: Client, mut ledger: Ledger) -> Result<Ledger> {
+    while publish(&mut client, &mut ledger).await {}
+    Ok(ledger)
 }
 
 async fn consume(place: &Place, mut offset: u64) -> Result<BTreeMap<u64, String>> {
@@ -108,8 +115,14 @@ async fn every_loss_ends_ready_with_all_but_the_last_records() -> Result<()> {
         let mut before = place.pods("x").await?;
         before.retain(|name, _| name == BROKER);
         let objects = LOSSES[usize::try_from(*loss)?];
+        // The first record must be older than what the follower has saved at the loss.
+        let (mut client, mut ledger) = (place.connect(BROKER).await?, Ledger::new());
+        ensure!(
+            publish(&mut client, &mut ledger).await,
+            "the first record was not acknowledged"
+        );
         let (ledger, saved) = tokio::try_join!(
-            produce(&place),
+            produce(client, ledger),
             lose(&place, objects, Duration::from_millis(random(1000)))
         )?;
         place.restarted("x", &before).await?;
@@ -150,6 +163,7 @@ async fn every_loss_ends_ready_with_all_but_the_last_records() -> Result<()> {
             ledger.len(),
             missing.len()
         );
+        ensure!(age <= MAX_LOSS_MS, "the last {age} ms are missing");
         (kept, next, worst) = (records, last + 1, worst.max(age));
     }
     println!(

@@ -75,10 +75,7 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
             None,
         ),
         (Stage::Lost { since }, Some(Mode::Automatic(delay)))
-            if !rebuild.requested
-                && (observed.seen_at - since)
-                    .to_std()
-                    .is_ok_and(|waited| waited < delay) =>
+            if !rebuild.requested && observed.seen_at < since + delay =>
         {
             let start = since + delay;
             let message = format!(

@@ -305,3 +305,16 @@ fn no_broker_starts_on_an_incomplete_volume_and_every_loss_ends_ready() {
         println!("rebuild, {mode:?}: states visited: {}", worlds.len());
     }
 }
+
+#[test]
+fn a_clock_that_is_set_back_does_not_skip_the_delay() {
+    let mut world = World::new(Mode::Automatic(DELAY));
+    (world.seen.brokers[0].pod, world.seen.brokers[0].claim) = (None, None);
+    world.operations.rebuild.stage = Stage::Lost {
+        since: now() + Duration::from_secs(1),
+    };
+    let world = world.observed();
+    let decision = decide_next(&world.seen, &world.operations, now());
+    assert_eq!(decision.reason, Reason::VolumeLost);
+    assert!(decision.steps.is_empty(), "{decision:#?}");
+}

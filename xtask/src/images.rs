@@ -10,6 +10,11 @@ pub(crate) fn broker() -> String {
     format!("ghcr.io/hupe1980/rivvend:{}", tools::BROKER)
 }
 
+/// The same under another name, for tests that change a cluster's image.
+pub(crate) fn mirrored_broker() -> String {
+    format!("localhost/rivvend:{}", tools::BROKER)
+}
+
 /// The test broker's image, of this checkout. Its tag is the version it reports.
 pub(crate) fn test_broker() -> String {
     "localhost/rivven-test-broker:0.1.0".to_owned()

@@ -211,7 +211,7 @@ async fn the_broker_stops_only_for_an_image_that_runs() -> Result<()> {
     place
         .change(
             "x",
-            json!({ "version": "0.0.22", "image": "ghcr.io/hupe1980/rivvend" }),
+            json!({ "version": "0.0.22", "image": "localhost/rivvend" }),
         )
         .await?;
     place.restarted("x", &before).await?;

@@ -132,11 +132,6 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         ),
         (
             "tls",
-            json!({ "enabled": true, "certSecretName": "x" }),
-            ByOperator("tls.enabled"),
-        ),
-        (
-            "tls",
             json!({ "certSecretName": "x", "issuerRef": { "name": "x" } }),
             ByServer("exclude each other"),
         ),

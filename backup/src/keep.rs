@@ -137,9 +137,9 @@ impl Pruner<'_> {
         };
         let abandoned = archive.written(newest).await? - LONGEST_RUN;
 
-        spare(archive, &pruned.kept, &mut files)
-            .await
-            .context("nothing was deleted, as nobody knows what is needed")?;
+        spare(archive, &pruned.kept, &mut files).await.context(
+            "nothing was deleted, because the files that restore points need are unknown",
+        )?;
         let mut released = HashSet::new();
         // The oldest first, or a run that is killed could leave one that seems to be the last before a loss.
         for name in pruned.deleted.iter().rev() {

@@ -45,7 +45,7 @@ pub(crate) async fn serve(port: u16, body: impl Fn() -> String + Send + 'static)
             }
             tokio::spawn(answer_all(listener, body));
         }
-        Err(error) => eprintln!("nobody can ask port {port} how far the run is: {error}"),
+        Err(error) => eprintln!("the progress cannot be served on port {port}: {error}"),
     }
 }
 

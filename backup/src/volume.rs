@@ -96,7 +96,7 @@ impl<'a> Volume<'a> {
     pub fn open(volume: &'a Path, version: &str) -> Result<Self> {
         ensure!(
             VERSIONS.contains(&version),
-            "nobody has tested which files a broker {version} starts on; tested: {}. Restore into a running broker instead, with --target HOST:PORT",
+            "the volume format of broker {version} is not tested; tested: {}. Restore into a running broker instead, with --target HOST:PORT",
             VERSIONS.join(", ")
         );
         fs::create_dir_all(volume)

@@ -44,7 +44,7 @@ pub fn refusals<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
 }
 
 /// Returns "1 broker" or "2 brokers".
-pub(crate) fn count(number: impl std::fmt::Display, noun: &str) -> String {
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
     let plural = if number.to_string() == "1" { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }

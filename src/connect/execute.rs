@@ -7,6 +7,7 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
 use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job, may_be_newer_than_sink};
+use rivven_fsm::guard::count;
 use rivven_fsm::topic::Cluster;
 use serde_json::{Value, json};
 
@@ -136,8 +137,9 @@ async fn create_topic(
     };
     match outcome {
         Ok(()) => Ok(format!(
-            "topic {} created with {} partitions",
-            topic.topic, topic.partitions
+            "topic {} created with {}",
+            topic.topic,
+            count(topic.partitions, "partition")
         )),
         Err(error) if error.is_already_exists() => Ok(format!("topic {} exists", topic.topic)),
         Err(error) => Err(error.into()),

@@ -2,6 +2,7 @@
 
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
+use rivven_fsm::guard::count;
 use rivven_fsm::topic::{Heir, Step};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -86,7 +87,10 @@ pub(crate) async fn topic_step(
                         .annotate(topic, names::TOPIC_MADE_AT, &at.to_string())
                         .await?;
                 }
-                return Ok(format!("topic {name} created with {partitions} partitions"));
+                return Ok(format!(
+                    "topic {name} created with {}",
+                    count(partitions, "partition")
+                ));
             };
             if error.took_no_effect() {
                 // Any topic of this name, now or later, is not ours, so it must not stay claimed.

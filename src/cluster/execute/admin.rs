@@ -1,6 +1,7 @@
 //! Runs the steps that are requests to the brokers' admin API.
 
 use rivven_fsm::cluster::{Leadership, Step, members};
+use rivven_fsm::guard::count;
 
 use crate::broker::{self, BrokerAddress, Brokers, Member, Token};
 use crate::cluster::observe::ClusterView;
@@ -74,7 +75,7 @@ pub(super) async fn run_on_leader(
             let outcome = elect_leaders(brokers, leader, token, cluster, leaders).await;
             (
                 outcome,
-                format!("leadership of {} partitions moved", leaders.len()),
+                format!("leadership of {} moved", count(leaders.len(), "partition")),
             )
         }
         Step::Reassign {

@@ -75,9 +75,9 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
             None,
         ),
         (Stage::Lost { since }, Some(Mode::Automatic(delay)))
-            if !rebuild.requested && observed.seen_at < since + delay =>
+            if !rebuild.requested && observed.seen_at < since.min(observed.seen_at) + delay =>
         {
-            let start = since + delay;
+            let start = since.min(observed.seen_at) + delay;
             let message = format!(
                 "{GONE}; the rebuild starts at {} unless the cluster is paused",
                 start.format("%H:%M:%S UTC")

@@ -33,6 +33,8 @@ pub(crate) struct State {
     // Any custom resource.
     /// The `resourceVersion` of our last write, until the cache has it.
     pub written_version: Option<u64>,
+    /// The time of our last status write.
+    pub status_written_at: Option<Instant>,
     /// Our writes to owned objects, until the caches have them.
     pub pending_writes: Vec<PendingWrite>,
     /// The owned objects that an admission policy mutated when we wrote them, by kind and name.

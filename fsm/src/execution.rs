@@ -76,6 +76,11 @@ impl StepRules for cluster::Step {
         cluster::retry_after(decision, self, backoff)
     }
 
+    /// The phase reports whatever the canary shows.
+    fn reports_success(&self) -> bool {
+        !matches!(self, Self::CreateCanary { .. } | Self::RecordCanary(_))
+    }
+
     fn removes_finalizer(&self) -> bool {
         self.releases()
     }

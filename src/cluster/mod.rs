@@ -16,7 +16,7 @@ use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Step, decide_with_operations};
 use rivven_fsm::retention::{Enforcement, report_kept};
 use rivven_fsm::warning::Warning;
-use rivven_fsm::{Decision, Kind, Reason};
+use rivven_fsm::{Decision, Kind, Phase, Reason};
 
 use self::execute::canary::record_canary;
 use self::execute::cluster_step;
@@ -30,7 +30,7 @@ use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
-use crate::reconcile::{Context, Pass, Reconciler};
+use crate::reconcile::{Context, Pass, Reconciler, STATUS_INTERVAL};
 use crate::shared::auth_secret::forget_secrets;
 use crate::shared::canary::has_reason;
 
@@ -118,6 +118,14 @@ impl Reconciler for RivvenCluster {
         now: DateTime<Utc>,
     ) -> Self::Status {
         status::build(self, &observed.view.observation, decision, now)
+    }
+
+    fn status_interval(phase: Phase) -> Duration {
+        match phase {
+            // A starting pod passes through several states, which matter only if it stays in one.
+            Phase::Provisioning => Duration::from_secs(5),
+            _ => STATUS_INTERVAL,
+        }
     }
 
     fn export_metrics(&self, ctx: &Context, Observed { view, .. }: &Observed) {

@@ -1,19 +1,33 @@
-//! Tracks our writes to owned objects: whether they are cached yet, and were mutated on admission.
+//! Tracks our writes: whether they are cached yet, and were mutated on admission.
 
 use std::time::Duration;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::caches::Caches;
 use super::compare;
+use super::key::identity;
 use crate::memory::{Memory, PendingWrite};
 
 /// The time to wait for a write to reach the cache. After that, the object was deleted or the watch
 /// is down or lagging. Proceeding is safe, because the API server rejects stale writes.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Records the API server's response to a write.
+/// Records the newest version that we have written of a custom resource.
+pub(crate) fn record_version(memory: &Memory, written: &ObjectMeta) {
+    let [.., uid] = identity(written);
+    memory.update(uid, |state| {
+        state.written_version = state.written_version.max(version(written));
+    });
+}
+
+pub(crate) fn version(meta: &ObjectMeta) -> Option<u64> {
+    meta.resource_version.as_ref()?.parse().ok()
+}
+
+/// Records the API server's response to a write of an owned object.
 pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
     let (owner, [kind, name]) = identify(desired);
     let text = |field| written["metadata"][field].as_str().unwrap_or_default();

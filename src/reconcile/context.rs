@@ -10,10 +10,9 @@ use kube::runtime::controller::Action;
 use super::slots::Slots;
 use crate::k8s::changes::Changes;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::identity;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
-use crate::k8s::written;
+use crate::k8s::written::{self, version};
 use crate::observer::Observer;
 use crate::process::metrics::{Category, Metrics};
 
@@ -86,6 +85,7 @@ impl Context {
         resync: Duration,
     ) -> Self {
         executor.memory = observer.memory.clone();
+        executor.read_cache = observer.reader.cache.clone();
         Self {
             observer,
             executor,
@@ -135,8 +135,7 @@ impl Context {
     }
 
     pub(super) fn record_write(&self, written: &ObjectMeta) {
-        let (memory, [.., uid]) = (&self.observer.memory, identity(written));
-        memory.update(uid, |state| state.written_version = version(written));
+        written::record_version(&self.observer.memory, written);
     }
 
     /// Returns whether a watch event is for our last write, whose reconcile has already requeued.
@@ -148,8 +147,4 @@ impl Context {
         let uid = meta.uid.as_deref()?;
         self.observer.memory.get(uid, |state| state.written_version)
     }
-}
-
-fn version(meta: &ObjectMeta) -> Option<u64> {
-    meta.resource_version.as_ref()?.parse().ok()
 }

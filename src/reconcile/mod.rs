@@ -6,6 +6,7 @@ mod reconciler;
 mod report;
 mod retry;
 pub(crate) mod slots;
+mod steps;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use rivven_fsm::{Decision, Kind, StepRules};
 use tracing::warn;
 
 use self::context::CACHE_LAG;
+use self::steps::StepReporter;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::recorded_status;
 use crate::k8s::read::Reading;
@@ -25,7 +27,7 @@ use crate::process::metrics::Outcome;
 use crate::process::panics;
 pub(crate) use context::Reconciled;
 pub use context::{Context, ReconcileError};
-pub(crate) use reconciler::{Cached, Pass, Reconciler, forget};
+pub(crate) use reconciler::{Cached, Pass, Reconciler, STATUS_INTERVAL, forget};
 
 /// A rejected step is remembered and changes the next decision, so that follows soon.
 const AFTER_REJECTION: Duration = Duration::from_millis(100);
@@ -115,6 +117,10 @@ impl<'a, K: Reconciler> Run<'a, K> {
                 let wait = step.retry_after(&decision, retry.wait);
                 return Ok(Some(Action::requeue(wait)));
             }
+        } else if let Some(wait) =
+            report::status_delay(ctx, &self.object, &observed, self.pass.phase, &decision)
+        {
+            decision = decision.look_again_in(wait);
         } else if !is_transient {
             self.record(&observed, &decision).await?;
         }
@@ -156,6 +162,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
     ) -> Result<Option<Duration>, StepError> {
         let (ctx, uid) = (self.ctx, self.object.uid().unwrap_or_default());
         let (mut failed, mut rejected) = (None, false);
+        let mut reporter = StepReporter::new(ctx, observed);
         for (index, step) in decision.steps.iter().enumerate() {
             if failed.is_some() && !step.runs_after_failure() {
                 continue;
@@ -165,7 +172,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
             }
             let result = self.object.execute(ctx, observed, step).await;
             ctx.record_write(self.object.meta());
-            report::step(ctx, &self.object, observed, step, &result).await;
+            reporter.step(&self.object, step, &result).await;
             match result {
                 Err(error) if error.is_remembered_rejection() => rejected = true,
                 Err(error) if failed.is_none() => {
@@ -185,6 +192,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
                 _ => {}
             }
         }
+        reporter.flush(&self.object).await;
         let Some((step, error)) = failed else {
             return Ok(rejected.then_some(AFTER_REJECTION));
         };

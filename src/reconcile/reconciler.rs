@@ -1,5 +1,7 @@
 //! The trait that a kind implements to be reconciled.
 
+use std::time::Duration;
+
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -17,6 +19,9 @@ use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
 use crate::k8s::write::error::StepResult;
 use crate::observer::Observer;
+
+/// The default of [`Reconciler::status_interval`].
+pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The input of one observation, besides the object.
 #[derive(Clone, Copy)]
@@ -60,6 +65,11 @@ pub(crate) trait Reconciler:
         decision: &Decision<Self::Step>,
         now: DateTime<Utc>,
     ) -> Self::Status;
+
+    /// Returns the time for which changes of the status within this phase are merged into one write.
+    fn status_interval(_phase: Phase) -> Duration {
+        STATUS_INTERVAL
+    }
 
     /// Sets the metrics of this kind, after the status was written.
     fn export_metrics(&self, _ctx: &Context, _observed: &Self::Observed) {}

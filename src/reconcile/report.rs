@@ -1,14 +1,12 @@
-//! Reports decisions and steps in the status, in Events, in metrics and in the log.
+//! Reports decisions in the status, in Events, in metrics and in the log.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use rivven_fsm::warning::Warning;
-use rivven_fsm::{
-    Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason, StepRules,
-};
+use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 use serde::Serialize;
 use serde_json::json;
 use tracing::{error, info, warn};
@@ -17,10 +15,34 @@ use super::context::Context;
 use super::reconciler::Reconciler;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::RecordedStatus;
-use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::write::status;
-use crate::process::metrics::{Metrics, StepOutcome};
+use crate::process::metrics::Metrics;
+
+/// Returns how long a changed status waits, so that changes in quick succession cost one write.
+///
+/// A new phase and the answer to a new spec never wait. Nor does the status before a step: that write
+/// fails if the object was stale, and so prevents the step.
+pub(super) fn status_delay<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    observed: &K::Observed,
+    from: Option<Phase>,
+    decision: &Decision<K::Step>,
+) -> Option<Duration> {
+    let (meta, phase) = (object.meta(), Some(decision.phase));
+    let is_new_spec = object.conditions().first()?.observed_generation != meta.generation;
+    if from != phase || object.phase() != phase || is_new_spec || !decision.steps.is_empty() {
+        return None;
+    }
+    let memory = &ctx.observer.memory;
+    let written_at = memory.get(meta.uid.as_deref()?, |state| state.status_written_at)?;
+    let wait = K::status_interval(decision.phase).saturating_sub(written_at.elapsed());
+    let has_changed =
+        || json!(object.new_status(observed, decision, ctx.now())) != json!(object.status());
+    (!wait.is_zero() && has_changed()).then_some(wait)
+}
 
 /// Writes the status if it has changed. `from` is the phase before the decision.
 pub(super) async fn decision<K: Reconciler>(
@@ -37,7 +59,7 @@ pub(super) async fn decision<K: Reconciler>(
         .write_status::<K>(object.meta(), before, &status)
         .await?;
     let before = object.status_mut().replace(status);
-    let [namespace, name, _] = identity(object.meta());
+    let [namespace, name, uid] = identity(object.meta());
     ctx.metrics.object(K::KIND, namespace, name, decision);
     object.export_metrics(ctx, observed);
     let Some(written) = written else {
@@ -45,6 +67,9 @@ pub(super) async fn decision<K: Reconciler>(
     };
     ctx.slots.record_write_latency(K::KIND, began.elapsed());
     ctx.record_write(&written);
+    ctx.observer.memory.update(uid, |state| {
+        state.status_written_at = Some(tokio::time::Instant::now());
+    });
     *object.meta_mut() = written;
 
     let new = |kind| {
@@ -70,9 +95,12 @@ pub(super) async fn decision<K: Reconciler>(
         } else {
             info!(object = %name, %outcome, reason = %decision.reason);
         }
-        executor
-            .transition_event(object, K::event_group(observed), from, decision)
-            .await;
+        // The Event of the step that adds the finalizer says the same.
+        if (from, decision.phase, decision.reason) != (None, Phase::Pending, Reason::Applying) {
+            executor
+                .transition_event(object, K::event_group(observed), from, decision)
+                .await;
+        }
     } else if let Some(refusal) = new(ConditionType::SpecAccepted)
         && refusal.status == ConditionStatus::False
         // Every upgrade passes through the check of its image.
@@ -114,38 +142,6 @@ pub(super) fn count_transition<S>(
         metrics.transition(kind, from, decision.phase);
     }
     changes
-}
-
-pub(super) async fn step<K: Reconciler>(
-    ctx: &Context,
-    object: &K,
-    observed: &K::Observed,
-    step: &K::Step,
-    result: &StepResult,
-) {
-    let (name, label) = (log_name(K::KIND, object.meta()), step.label());
-    let (outcome, event) = match result {
-        Ok(_) if !step.reports_success() => (StepOutcome::Done, None),
-        Ok(note) => {
-            info!(object = %name, step = %label, outcome = %note);
-            (StepOutcome::Done, Some(Ok(note.clone())))
-        }
-        // The next status reports it.
-        Err(error) if error.is_remembered_rejection() => (StepOutcome::Failed, None),
-        Err(error) if error.is_fault() => {
-            warn!(object = %name, step = %label, outcome = %format_args!("failed: {error}"));
-            (StepOutcome::Failed, Some(Err(error.to_string())))
-        }
-        Err(error) => {
-            info!(object = %name, step = %label, outcome = %format_args!("reconciling again: {error}"));
-            (StepOutcome::Moved, None)
-        }
-    };
-    ctx.metrics.step(K::KIND, label, outcome);
-    if let Some(event) = event {
-        let group = K::event_group(observed);
-        ctx.executor.step_event(object, group, label, event).await;
-    }
 }
 
 /// Reports an object that cannot be parsed on the object itself.

@@ -12,7 +12,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::ownership;
 use crate::k8s::read::Reader;
-use crate::k8s::read_cache::memory_of;
+use crate::k8s::read_cache::{ReadCache, memory_of};
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
@@ -46,7 +46,7 @@ pub(crate) struct AuthSecret {
 }
 
 impl AuthSecret {
-    const fn without_keys(presence: Presence) -> Self {
+    pub(crate) const fn without_keys(presence: Presence) -> Self {
         Self {
             presence,
             keys: None,
@@ -85,6 +85,19 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
         }
         Err(error) => return AuthSecret::without_keys(Presence::Unknown { why: error.cause() }),
     };
+    cache_auth_secret(&observer.reader.cache, &observer.memory, cluster, secret)
+}
+
+/// Caches the Secret that the API server has returned, if it is the cluster's own and is usable.
+pub(crate) fn cache_auth_secret(
+    cache: &ReadCache,
+    memory: &Memory,
+    cluster: ObjectKey<'_>,
+    mut secret: Value,
+) -> AuthSecret {
+    if let Some(metadata) = secret["metadata"].as_object_mut() {
+        metadata.remove("managedFields");
+    }
     match (ownership(&secret, cluster.uid), keys(secret)) {
         (Presence::Current, None) => {
             let why = format!(
@@ -96,14 +109,10 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
         (Presence::Current, Some(keys)) => {
             if keys.bytes() <= MAX_KEY_BYTES {
                 let auth = Some(Box::new((keys.token.clone(), keys.login.clone())));
-                observer
-                    .memory
-                    .update(cluster.uid, |state| state.auth = auth);
+                memory.update(cluster.uid, |state| state.auth = auth);
             }
-            observer
-                .reader
-                .cache
-                .insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
+            let key = cluster.cache_key(names::auth_secret(cluster.name));
+            cache.insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
             AuthSecret {
                 presence: Presence::Current,
                 keys: Some(keys),

@@ -40,6 +40,7 @@ mod oracles;
 mod panics;
 mod pipelines;
 mod rebuild;
+mod requests;
 mod restore;
 mod retention;
 mod rollout;

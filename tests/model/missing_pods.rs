@@ -161,31 +161,3 @@ async fn a_quota_that_still_counts_the_broker_that_stopped_halts_no_rollout() {
     });
     assert!(!statuses.any(|status| status["conditions"].is_array() && is_halted(&status)));
 }
-
-#[tokio::test(start_paused = true)]
-async fn each_object_that_is_made_has_an_event_of_its_own() {
-    let mut world = World::<Fleet>::new(1);
-    world.sim.apply(one());
-    world.start(|_| {});
-    ready(&world, 1).await.unwrap();
-    let notes: Vec<String> = world
-        .sim
-        .list("events.events.k8s.io")
-        .iter()
-        .filter(|event| event["regarding"]["kind"] == "RivvenCluster")
-        .map(|event| event["note"].as_str().unwrap().to_owned())
-        .collect();
-    for object in [
-        "Secret",
-        "ConfigMap",
-        "Service",
-        "StatefulSet",
-        "PodDisruptionBudget",
-        "NetworkPolicy",
-    ] {
-        let told = notes
-            .iter()
-            .any(|note| note.starts_with(object) && note.ends_with("created"));
-        assert!(told, "{object}: {notes:#?}");
-    }
-}

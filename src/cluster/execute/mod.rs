@@ -23,11 +23,13 @@ use super::observe::history::Halt;
 use super::{moves, rejections};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::APPLICATION;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
+use crate::shared::auth_secret::cache_auth_secret;
 
 /// Runs one step and returns a message that describes what was done.
 pub(crate) async fn cluster_step(
@@ -82,7 +84,7 @@ async fn run_step(
             executor.set_finalizer(&cluster, true).await
         }
         Step::RemoveFinalizer => executor.set_finalizer(cluster, false).await,
-        Step::Apply(object) => apply_object(executor, view, *object).await,
+        Step::Apply(object) => apply_object(executor, ObjectKey::of(cluster), view, *object).await,
         Step::DeleteObject { object, uid } => {
             delete_owned(executor, view.live.get(object), uid).await
         }
@@ -318,7 +320,12 @@ async fn halt_rollout(
     Ok(halt.message)
 }
 
-async fn apply_object(executor: &Executor, view: &ClusterView, object: Object) -> StepResult {
+async fn apply_object(
+    executor: &Executor,
+    cluster: ObjectKey<'_>,
+    view: &ClusterView,
+    object: Object,
+) -> StepResult {
     let secret = match object {
         Object::AuthSecret => Some(secret_data(view)?),
         _ => None,
@@ -328,9 +335,13 @@ async fn apply_object(executor: &Executor, view: &ClusterView, object: Object) -
         _ => None,
     };
     let live = view.live.get(&object).or(previous.as_ref());
-    executor
-        .write(view.desired.get(&object), live, secret)
-        .await
+    let desired = view.desired.get(&object);
+    let (stored, message) = executor.store(desired, live, secret).await?;
+    if object == Object::AuthSecret {
+        // Secrets are not watched, so the next reconcile would read it.
+        cache_auth_secret(&executor.read_cache, &executor.memory, cluster, stored);
+    }
+    Ok(message)
 }
 
 /// Returns the fields that were saved from a StatefulSet that is being replaced.

@@ -13,7 +13,7 @@ use super::admission::Chosen;
 use super::brokers::Reported;
 use super::desired::Desired;
 use super::external::surplus_external_objects;
-use super::live::live_object;
+use super::live::{cached_object, live_object};
 use super::references::References;
 use super::stored::Stored;
 use crate::broker::{Login, Token};
@@ -61,6 +61,7 @@ pub(super) async fn compare_objects(
     let secret = match &reported.secret {
         Some(secret) => secret.clone(),
         None if desired.objects.is_empty() => return Compared::default(),
+        None if stored.is_first_attempt => AuthSecret::without_keys(Presence::Missing),
         None => read_auth_secret(observer, stored.key).await,
     };
     let token = secret.keys.as_ref().map(|keys| keys.token.clone());
@@ -152,6 +153,10 @@ async fn compare_others(
         let live = match object {
             Object::StatefulSet => Ok(stored.live_set.clone()),
             Object::Certificate => observer.reader.certificate(stored.key, rendered).await,
+            // A collision of an optional object would be noticed only after the brokers have started.
+            _ if stored.is_first_attempt && !object.is_external_access() => {
+                Ok(cached_object(&observer.caches, stored.key, *object))
+            }
             _ => live_object(&observer.caches, &observer.reader, stored.key, *object).await,
         };
         (*object, rendered, live)

@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::{Phase, Reason};
 use serde_json::{Value, json};
 
 use super::history::{History, Revision};
@@ -20,6 +21,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_finalizer, is_foreign};
 use crate::k8s::pod;
 use crate::k8s::read::Reader;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
@@ -28,6 +30,8 @@ use crate::shared::{canary, rebuild};
 pub(super) struct Stored<'a> {
     pub(super) cluster: &'a RivvenCluster,
     pub(super) key: ObjectKey<'a>,
+    /// Objects that no cache has count as missing, and are not read by name.
+    pub(super) is_first_attempt: bool,
     /// The live StatefulSet, regardless of its owner.
     pub(super) live_set: Option<Value>,
     /// The StatefulSet, if the cluster controls it.
@@ -56,7 +60,13 @@ pub(super) async fn read_stored<'a>(
     cluster: &'a RivvenCluster,
 ) -> Result<Stored<'a>, ObserveError> {
     let key = ObjectKey::of(cluster);
-    let found = read_stateful_set(&observer.caches, &observer.reader, cluster, key).await?;
+    let is_first_attempt =
+        !observer.reader.plan_only && is_first_attempt(&observer.caches, cluster);
+    let found = if is_first_attempt {
+        None
+    } else {
+        read_stateful_set(&observer.caches, &observer.reader, cluster, key).await?
+    };
     let live_set = found.as_deref().map(|set| json!(set));
     let own = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
     let stateful_set = found
@@ -118,6 +128,7 @@ pub(super) async fn read_stored<'a>(
     Ok(Stored {
         cluster,
         key,
+        is_first_attempt,
         stateful_set,
         requested,
         rebuild,
@@ -132,6 +143,27 @@ pub(super) async fn read_stored<'a>(
         moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
+}
+
+/// Returns true until the operator first tries to create the objects of a new cluster. A `POST` fails
+/// if a foreign object has the name, and the StatefulSet comes last. The status has changed by then,
+/// so the next reconcile reads each object and reports the collision.
+fn is_first_attempt(caches: &Caches, cluster: &RivvenCluster) -> bool {
+    let key = ObjectKey::of(cluster);
+    let is_new = match cluster.phase() {
+        None => true,
+        Some(Phase::Pending) => canary::has_reason(cluster, &[Reason::Applying]),
+        Some(_) => false,
+    };
+    // These write to a volume before the StatefulSet is created, and a foreign one may use it.
+    let writes_volume = cluster.spec.restore_from.is_some()
+        || cluster.annotations().contains_key(names::ADOPT_VOLUMES);
+    is_new
+        && !writes_volume
+        && cluster.metadata.deletion_timestamp.is_none()
+        && [Object::ConfigMap, Object::StatefulSet]
+            .iter()
+            .all(|object| cached_object(caches, key, *object).is_none())
 }
 
 /// The default class can be written out, and taken out again.

@@ -75,7 +75,7 @@ where
         self.in_namespace(namespace)
             .flat_map(|scope| {
                 scope.store.state_filter(|object| {
-                    object.namespace().as_deref() == Some(namespace) && filter(object)
+                    object.meta().namespace.as_deref() == Some(namespace) && filter(object)
                 })
             })
             .collect()

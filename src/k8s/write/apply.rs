@@ -41,6 +41,16 @@ impl Executor {
         live: Option<&Value>,
         secret: Option<Value>,
     ) -> StepResult {
+        Ok(self.store(desired, live, secret).await?.1)
+    }
+
+    /// Like [`Self::write`], but also returns the object as the API server has stored it.
+    pub(crate) async fn store(
+        &self,
+        desired: Option<&Value>,
+        live: Option<&Value>,
+        secret: Option<Value>,
+    ) -> Result<(Value, String), StepError> {
         let Some(desired) = desired else {
             return Err(StepError::Internal(
                 "the object was not rendered".to_owned(),
@@ -79,7 +89,7 @@ impl Executor {
             _ if exists => "updated",
             _ => "created",
         };
-        Ok(format!("{kind} {name} {done}"))
+        Ok((stored, format!("{kind} {name} {done}")))
     }
 }
 

@@ -20,10 +20,10 @@ use super::executor::Executor;
 use crate::errors::cause;
 
 /// The API server's limit on the note of an event, in bytes.
-const NOTE_LIMIT: usize = 1024;
+pub(crate) const NOTE_LIMIT: usize = 1024;
 /// The number of similar Events from the objects of one cluster before they are aggregated.
 const GROUP_BURST: u32 = 10;
-/// The corresponding limit for one object. It exceeds the number of objects of a new cluster.
+/// The corresponding limit for one object.
 const OBJECT_BURST: u32 = 25;
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
 

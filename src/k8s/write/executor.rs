@@ -10,6 +10,7 @@ use tokio::time::sleep_until;
 use super::error::StepError;
 use super::event_correlator::EventCorrelator;
 use crate::k8s::key::Namespaced;
+use crate::k8s::read_cache::ReadCache;
 use crate::memory::Memory;
 use crate::process::leader::Rights;
 
@@ -26,6 +27,7 @@ pub struct Executor {
     may_write: MayWrite,
     pub(super) reporter: Reporter,
     pub(crate) memory: Memory,
+    pub(crate) read_cache: ReadCache,
     pub(super) correlator: Arc<Mutex<EventCorrelator>>,
 }
 
@@ -41,6 +43,7 @@ impl Executor {
             may_write,
             reporter,
             memory: Memory::default(),
+            read_cache: ReadCache::default(),
             correlator: Arc::default(),
         }
     }

@@ -3,7 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod error;
 mod event_correlator;
-mod events;
+pub(crate) mod events;
 pub(crate) mod executor;
 pub(crate) mod patch;
 pub(crate) mod status;

@@ -10,7 +10,7 @@ use super::error::{StepError, StepResult};
 use super::executor::Executor;
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::key::Namespaced;
-use crate::k8s::remembered;
+use crate::k8s::{remembered, written};
 use crate::names;
 
 impl Executor {
@@ -121,7 +121,8 @@ impl Executor {
         match self.client.request::<Shallow>(request).await {
             // Somebody else removed the last finalizer, and the object is already gone.
             Err(kube::Error::Api(status)) if status.code == 404 && !present => {}
-            done => drop(done?),
+            // A reconcile of the version before it would repeat this patch.
+            done => written::record_version(&self.memory, &done?.metadata()),
         }
         let change = if present { "added" } else { "removed" };
         Ok(format!("finalizer {change}"))

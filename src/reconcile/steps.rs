@@ -1,0 +1,85 @@
+//! Reports the outcome of steps in Events, in metrics and in the log.
+
+use rivven_fsm::StepRules;
+use tracing::{info, warn};
+
+use super::context::Context;
+use super::reconciler::Reconciler;
+use super::report::log_name;
+use crate::k8s::write::error::StepResult;
+use crate::k8s::write::events::NOTE_LIMIT;
+use crate::process::metrics::StepOutcome;
+
+/// The label of the steps that write an owned object.
+const APPLY: &str = "Apply";
+const SEPARATOR: &str = ", ";
+
+/// Reports the steps of one decision. Objects that are written in a row share an Event.
+pub(super) struct StepReporter<'a, K: Reconciler> {
+    ctx: &'a Context,
+    observed: &'a K::Observed,
+    /// The writes that have no Event yet.
+    applied: String,
+}
+
+impl<'a, K: Reconciler> StepReporter<'a, K> {
+    pub(super) const fn new(ctx: &'a Context, observed: &'a K::Observed) -> Self {
+        Self {
+            ctx,
+            observed,
+            applied: String::new(),
+        }
+    }
+
+    pub(super) async fn step(&mut self, object: &K, step: &K::Step, result: &StepResult) {
+        let (name, label) = (log_name(K::KIND, object.meta()), step.label());
+        let (outcome, event) = match result {
+            Ok(_) if !step.reports_success() => (StepOutcome::Done, None),
+            Ok(note) => {
+                info!(object = %name, step = %label, outcome = %note);
+                (StepOutcome::Done, Some(Ok(note.clone())))
+            }
+            // The next status reports it.
+            Err(error) if error.is_remembered_rejection() => (StepOutcome::Failed, None),
+            Err(error) if error.is_fault() => {
+                warn!(object = %name, step = %label, outcome = %format_args!("failed: {error}"));
+                (StepOutcome::Failed, Some(Err(error.to_string())))
+            }
+            Err(error) => {
+                info!(object = %name, step = %label, outcome = %format_args!("reconciling again: {error}"));
+                (StepOutcome::Moved, None)
+            }
+        };
+        self.ctx.metrics.step(K::KIND, label, outcome);
+        match event {
+            Some(Ok(note)) if label == APPLY => {
+                if self.applied.len() + SEPARATOR.len() + note.len() > NOTE_LIMIT {
+                    self.flush(object).await;
+                }
+                if !self.applied.is_empty() {
+                    self.applied.push_str(SEPARATOR);
+                }
+                self.applied.push_str(&note);
+            }
+            Some(event) => {
+                self.flush(object).await;
+                self.record(object, label, event).await;
+            }
+            None => {}
+        }
+    }
+
+    /// Records the Event for the writes so far.
+    pub(super) async fn flush(&mut self, object: &K) {
+        if !self.applied.is_empty() {
+            let note = std::mem::take(&mut self.applied);
+            self.record(object, APPLY, Ok(note)).await;
+        }
+    }
+
+    async fn record(&self, object: &K, label: &'static str, event: Result<String, String>) {
+        let (executor, group) = (&self.ctx.executor, K::event_group(self.observed));
+        // Boxed, because the future is large and is awaited in several places.
+        Box::pin(executor.step_event(object, group, label, event)).await;
+    }
+}

@@ -1,0 +1,157 @@
+//! What a new cluster costs the API server, and the guards that the saved requests must not weaken.
+
+use std::time::Duration;
+
+use rivven_sim::{Behaviour, Verb};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::one_broker::{CLUSTERS, delete, reports};
+use crate::support::{World, change, cluster, status, topic};
+
+/// Returns an operator that has filled its caches.
+async fn idle() -> World {
+    let mut world: World = World::new(1);
+    world.resync = Duration::from_mins(5);
+    world.start(|_| {});
+    world.settle().await.unwrap();
+    world
+}
+
+fn create(world: &World) {
+    let spec = json!({ "replicas": 1, "version": "0.0.22" });
+    world.sim.apply(cluster(&spec));
+}
+
+/// Runs the controllers of Kubernetes every `interval`, until the cluster is Ready.
+async fn start_pod(world: &World, interval: Duration) {
+    for _ in 0..20 {
+        sleep(interval).await;
+        if status(world)["phase"] == "Ready" {
+            return;
+        }
+        world.sim.step();
+    }
+    panic!("not Ready: {:#}", status(world));
+}
+
+fn status_writes(world: &World) -> usize {
+    let log = world.log();
+    log.only(|entry| entry.subresource == "status").0.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_takes_at_most_eighteen_requests() {
+    let world = idle().await;
+    let requests = || world.log().only(|entry| entry.verb != Verb::Watch).lines();
+    let before = requests().len();
+    create(&world);
+    start_pod(&world, Duration::from_millis(600)).await;
+    world.settle().await.unwrap();
+    let requests = requests().split_off(before);
+    assert!(requests.len() <= 18, "{requests:#?}");
+
+    let changes = world.sim.history().into_iter();
+    let mut phases: Vec<Value> = changes
+        .filter(|change| change.key.plural == "rivvenclusters")
+        .filter_map(|change| change.after?.pointer("/status/phase").cloned())
+        .collect();
+    phases.dedup();
+    assert_eq!(phases, ["Pending", "Provisioning", "Ready"]);
+    assert!(status(&world)["remembered"]["rivven.io/canary"].is_string());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_event_lists_the_objects_that_were_created() {
+    let world = idle().await;
+    create(&world);
+    reports(&world, "AsWanted").await;
+    let events = world.sim.list("events.events.k8s.io");
+    let mut reasons: Vec<_> = events.iter().map(|it| it["reason"].as_str()).collect();
+    reasons.sort_unstable();
+    assert_eq!(
+        reasons,
+        ["AddFinalizer", "Apply", "Applying", "AsWanted"].map(Some)
+    );
+    let applied = events.iter().find(|event| event["reason"] == "Apply");
+    let objects = [
+        "Secret rivven-x-auth",
+        "ConfigMap rivven-x-config",
+        "Service rivven-x-headless",
+        "Service rivven-x",
+        "PodDisruptionBudget rivven-x-pdb",
+        "NetworkPolicy rivven-x",
+        "StatefulSet rivven-x",
+    ];
+    let note = objects.map(|object| format!("{object} created")).join(", ");
+    assert_eq!(applied.unwrap()["note"], note);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_object_that_no_watch_shows_is_kept_and_no_broker_starts() {
+    for (resource, kind, name) in [
+        ("secrets", "Secret", "rivven-x-auth"),
+        ("configmaps", "ConfigMap", "rivven-x-config"),
+        ("services", "Service", "rivven-x"),
+    ] {
+        let world = idle().await;
+        let mut foreign = json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": name } });
+        if kind == "Service" {
+            foreign["spec"] = json!({ "ports": [{ "port": 80 }] });
+        }
+        let foreign = world.sim.apply(foreign);
+        create(&world);
+        reports(&world, "NameCollision").await;
+        assert_eq!(status(&world)["phase"], "Pending");
+        assert_eq!(world.sim.get(resource, "default", name), Some(foreign));
+        // A policy would select the pods of a foreign broker with the same labels.
+        for resource in ["statefulsets.apps", "networkpolicies.networking.k8s.io"] {
+            assert_eq!(world.sim.list(resource).len(), 0, "{kind}: {resource}");
+        }
+        delete(&world, resource, name);
+        reports(&world, "AsWanted").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_within_a_phase_are_merged_and_the_last_one_is_written() {
+    let world = idle().await;
+    create(&world);
+    reports(&world, "AsWanted").await;
+    let before = status_writes(&world);
+    for restarts in 1..=20 {
+        world.sim.edit("pods", "default", "rivven-x-0", |pod| {
+            pod["status"]["containerStatuses"][0]["restartCount"] = json!(restarts);
+        });
+        sleep(Duration::from_millis(100)).await;
+    }
+    sleep(Duration::from_millis(500)).await;
+    assert_eq!(status(&world)["brokers"][0]["restarts"], 20);
+    // At once, and then every 500 ms.
+    assert_eq!(status_writes(&world) - before, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_does_not_start_is_reported_within_five_seconds() {
+    let world = idle().await;
+    world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
+    create(&world);
+    world.pass(6).await;
+    assert_eq!(status(&world)["reason"], "BrokersStarting");
+
+    // The answer to a new spec does not wait.
+    change(&world, &json!({ "replicas": 3 }));
+    sleep(Duration::from_millis(100)).await;
+    let generation = &world.sim.get(CLUSTERS, "default", "x").unwrap()["metadata"]["generation"];
+    assert_eq!(status(&world)["observedGeneration"], *generation);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_is_ready_within_half_a_second_of_its_cluster() {
+    let world = idle().await;
+    let spec = json!({ "clusterRef": { "name": "x" } });
+    world.sim.apply(topic("orders", &spec));
+    create(&world);
+    start_pod(&world, Duration::from_millis(500)).await;
+    assert_eq!(world.phase("rivventopics.rivven.io", "orders"), "Ready");
+}

@@ -74,7 +74,13 @@ enum Chore {
         #[arg(long)]
         only: Option<String>,
     },
-    /// The custom resources and every sample on the oldest supported Kubernetes.
+    /// Measures requests, time and scale, and writes them to `docs/performance.md`.
+    Measure {
+        /// Parts (`requests`, `time`, `scale`) and options. `-- --help` lists them.
+        #[arg(allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
+    /// The custom resources and every sample on the oldest Kubernetes that they install on.
     Oldest,
     /// Starts a local Kubernetes with the images of the broker and of the operator.
     Up {
@@ -126,6 +132,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Fuzz { minutes } => fuzz::run(minutes),
         Chore::E2e { names, release } => test::end_to_end::run(&names, release),
         Chore::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
+        Chore::Measure { args } => test::end_to_end::measure(&args),
         Chore::Oldest => test::oldest(),
         Chore::Up { name } => {
             name.up_with_test_broker()?;

@@ -22,6 +22,7 @@ pub(crate) fn run(only: Option<&str>) -> Result<()> {
     if only.is_none() {
         tools::in_advance();
     }
+    let busy_before = busy_seconds();
     let (began, mut rows, mut beside) = (Instant::now(), Vec::new(), Vec::new());
     for &(name, part) in PARTS
         .iter()
@@ -57,13 +58,15 @@ pub(crate) fn run(only: Option<&str>) -> Result<()> {
         );
     }
     let took = began.elapsed();
-    println!(
-        "{:<28} {:>8} {:>8} {:>9.1}\n",
-        "all",
-        "",
-        "",
-        took.as_secs_f64()
-    );
+    println!("{:<46} {:>9.1}", "all", took.as_secs_f64());
+    if let Some((before, after)) = busy_before.zip(busy_seconds()) {
+        println!(
+            "{:<46} {:>9.1}",
+            "processor time of the machine",
+            after - before
+        );
+    }
+    println!();
     let mut slowest: Vec<_> = rows.iter().flat_map(|(_, tally, _)| &tally.took).collect();
     slowest.sort_by(|a, b| b.0.total_cmp(&a.0));
     println!("{:<101} {:>9}", "the slowest tests", "seconds");
@@ -86,6 +89,15 @@ pub(crate) fn run(only: Option<&str>) -> Result<()> {
         bail!("the tests did not pass");
     }
     Ok(())
+}
+
+/// Returns the time that all processors have worked so far. The local Kubernetes is no child of this
+/// process, so only the machine's total includes it.
+fn busy_seconds() -> Option<f64> {
+    let stat = std::fs::read_to_string("/proc/stat").ok()?;
+    // User, nice and system time, in hundredths of a second.
+    let ticks = stat.split_whitespace().skip(1).take(3);
+    Some(ticks.map(str::parse::<f64>).sum::<Result<f64, _>>().ok()? / 100.0)
 }
 
 /// Runs a part, and tells what it counted and how long it took.

@@ -209,19 +209,18 @@ pub fn peak_kib() -> Result<u64> {
 }
 
 fn memory_kib(figure: &str) -> Result<u64> {
+    let status = fs::read_to_string(format!("/proc/{}/status", pid()?))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(figure));
+    let kib = line.with_context(|| format!("no {figure}"))?;
+    Ok(kib.trim_end_matches("kB").trim().parse()?)
+}
+
+/// The id of the operator's process on this machine.
+pub fn pid() -> Result<u32> {
     for entry in fs::read_dir("/proc")?.flatten() {
-        let path = entry.path();
-        if fs::read_link(path.join("exe")).is_ok_and(|exe| exe.as_os_str() == "/rivven-operator") {
-            let status = fs::read_to_string(path.join("status"))?;
-            let line = status
-                .lines()
-                .find(|line| line.starts_with(figure))
-                .with_context(|| format!("no {figure}"))?;
-            return Ok(line
-                .split_whitespace()
-                .nth(1)
-                .context("no figure")?
-                .parse()?);
+        let exe = fs::read_link(entry.path().join("exe"));
+        if exe.is_ok_and(|exe| exe.as_os_str() == "/rivven-operator") {
+            return Ok(entry.file_name().to_string_lossy().parse()?);
         }
     }
     bail!("no process of the operator was found")

@@ -19,7 +19,18 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinSet;
 
-use super::cluster::CallFault;
+/// What happens to a call of the operator that changes something at a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallFault {
+    /// The operator ends before the broker hears of it.
+    CutBefore,
+    /// The operator ends after it took effect.
+    CutAfter,
+    /// It takes effect, and the answer is lost.
+    LoseReply,
+    /// The broker never hears of it.
+    Disconnect,
+}
 
 /// Partitions and configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

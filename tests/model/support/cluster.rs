@@ -23,23 +23,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
+use super::broker::CallFault;
+
 /// How often the brokers follow the pods, which change once a second.
 const PACE: Duration = Duration::from_millis(500);
 /// Nobody listens there.
 const NOWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9);
-
-/// What happens to a call of the operator that changes something at a broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallFault {
-    /// The operator ends before the broker hears of it.
-    CutBefore,
-    /// The operator ends after it took effect.
-    CutAfter,
-    /// It takes effect, and the answer is lost.
-    LoseReply,
-    /// The broker never hears of it.
-    Disconnect,
-}
 
 pub const CALL_FAULTS: [CallFault; 4] = [
     CallFault::CutBefore,

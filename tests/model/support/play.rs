@@ -6,8 +6,9 @@ use std::time::Duration;
 use rivven_sim::{Behaviour, Entry, Key, Log, Session, Verb, VolumeBehaviour};
 use serde_json::{Value, json};
 
+use super::broker::CallFault;
 use super::broker::Fleet;
-use super::cluster::{CallFault, Clustered};
+use super::cluster::Clustered;
 use super::connects::{CONNECTS, active_twice};
 use super::{Served, World, cluster, connect, ready, records, status, topic};
 

@@ -359,11 +359,11 @@ fn act(
             Ok((200, call.present(found)))
         }
         Verb::List => {
-            let items = |objects: &BTreeMap<Key, std::sync::Arc<Value>>| -> Vec<Value> {
+            let items = |objects: &BTreeMap<Key, std::sync::Arc<Value>>| -> Vec<_> {
                 objects
                     .iter()
                     .filter(|(k, o)| call.covers(k, o))
-                    .map(|(_, o)| call.present(o))
+                    .map(|(_, o)| o.clone())
                     .collect()
             };
             let items = if visible == state.store.version {
@@ -372,7 +372,8 @@ fn act(
                 items(&state.store.at(visible))
             };
             let (items, rest) = page(call, visible, &items);
-            let mut body = list_body(&call.kind, visible, items);
+            let items: Vec<Value> = items.iter().map(|o| call.present(o)).collect();
+            let mut body = list_body(&call.kind, visible, &items);
             if let Some(rest) = rest {
                 body["metadata"]["continue"] = rest.into();
             }
@@ -394,7 +395,7 @@ fn continued(call: &Call) -> Option<(u64, usize)> {
 }
 
 /// The page that was asked for, and how to ask for the next one, if there is one.
-fn page<'a>(call: &Call, version: u64, items: &'a [Value]) -> (&'a [Value], Option<String>) {
+fn page<'a, T>(call: &Call, version: u64, items: &'a [T]) -> (&'a [T], Option<String>) {
     let begin = continued(call).map_or(0, |(_, seen)| seen).min(items.len());
     let limit = call.param("limit").parse().ok().filter(|limit| *limit > 0);
     let limit = limit.unwrap_or(usize::MAX);

@@ -196,10 +196,16 @@ impl Sim {
 
     /// All objects of a resource, by namespace and name.
     pub fn list(&self, resource: &str) -> Vec<Value> {
+        self.select(resource, |_| true)
+    }
+
+    /// The objects of a resource that match.
+    pub fn select(&self, resource: &str, matches: impl Fn(&Value) -> bool) -> Vec<Value> {
         let key = self.key(resource, "", "");
         self.state()
             .store
             .list(&key.group, &key.plural, None)
+            .filter(|(_, o)| matches(o))
             .map(|(_, o)| (**o).clone())
             .collect()
     }
@@ -290,6 +296,11 @@ impl Sim {
     /// Lets virtual time pass. Nobody acts on it before the next step.
     pub fn advance(&self, time: Duration) {
         self.state().store.now += time;
+    }
+
+    /// Sets the virtual time, for code under test that has the real clock.
+    pub fn set_time(&self, now: DateTime<Utc>) {
+        self.state().store.now = now;
     }
 
     // --- running it

@@ -149,7 +149,13 @@ impl Store {
         plural: &'a str,
         namespace: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a Key, &'a Arc<Value>)> {
-        self.objects.iter().filter(move |(k, _)| {
+        let first = Key {
+            group: group.to_owned(),
+            plural: plural.to_owned(),
+            namespace: namespace.unwrap_or_default().to_owned(),
+            name: String::new(),
+        };
+        self.objects.range(first..).take_while(move |(k, _)| {
             k.group == group && k.plural == plural && namespace.is_none_or(|n| k.namespace == n)
         })
     }

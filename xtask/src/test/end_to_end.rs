@@ -9,7 +9,7 @@ use super::tally::{Show, Tally, count, told};
 use crate::checkout::{self, Test};
 use crate::cluster::Cluster;
 use crate::shell::{Run, program};
-use crate::{paths, tools};
+use crate::{images, paths, tools};
 
 /// The package that needs a Kubernetes.
 pub(super) const E2E: &str = "tests/e2e";
@@ -100,6 +100,7 @@ pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Resu
         return Ok(Tally::default());
     }
     CLUSTER.up_with_test_broker()?;
+    CLUSTER.load(&images::mirrored_broker(), &[(&tools::broker()?, "/app")])?;
     if names.iter().any(|name| is_of(&WITH_WORKERS, name)) {
         CLUSTER.load_released_worker()?;
         CLUSTER.prepare_pipelines()?;
@@ -205,6 +206,20 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
         .show()
 }
 
+/// Runs the measurements of `docs/performance.md` with the release build, on a new Kubernetes.
+pub(crate) fn measure(args: &[String]) -> Result<()> {
+    checkout::use_released()?;
+    checkout::build(&["measure", "rivven-backup", "rivven-proxy", "volumes"])?;
+    CLUSTER.down()?;
+    CLUSTER.up()?;
+    let measure = program(checkout::path("measure"))
+        .arg("--page")
+        .arg(paths::root().join("docs/performance.md"))
+        .args(args);
+    let measured = with_cluster(measure)?.show();
+    measured.and(CLUSTER.down())
+}
+
 /// A program in the cluster's network.
 fn with_cluster(run: Run) -> Result<Run> {
     Ok(told_of_cluster(run)?.in_network(&CLUSTER.network()))
@@ -229,6 +244,7 @@ fn told_of_cluster(run: Run) -> Result<Run> {
     Ok(run
         .env("RIVVEN_E2E_OPERATOR", operator)
         .env("RIVVEN_E2E_MANY", checkout::path("many"))
+        .env("RIVVEN_E2E_MEASURE", checkout::path("measure"))
         .env("RIVVEN_E2E_PLUGIN", checkout::path("kubectl-rivven")))
 }
 

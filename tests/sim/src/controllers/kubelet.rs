@@ -375,7 +375,8 @@ fn advance(
         pod["status"]["phase"] = "Running".into();
     }
     if all_run && pod["status"]["podIP"].is_null() {
-        let ip = format!("10.244.{}.{}", serial / 250 % 250, serial % 250 + 1);
+        // On loopback, so that an operator in another process can reach the pod.
+        let ip = format!("127.244.{}.{}", serial / 250 % 250, serial % 250 + 1);
         pod["status"]["podIPs"] = json!([{ "ip": ip }]);
         pod["status"]["podIP"] = ip.into();
     }

@@ -1,4 +1,4 @@
-//! Many topics. `cargo xtask many` does the same with 10 000.
+//! The short forms of `cargo xtask many` and `cargo xtask measure`.
 
 use anyhow::{Result, ensure};
 use rivven_e2e::{operator, variable};
@@ -17,5 +17,37 @@ async fn many_topics_are_made_as_fast_as_bare_clients_make_them_and_are_silent()
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_measurement_runs_and_fills_its_section_of_the_page() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let page = folder.path().join("performance.md");
+    let sections =
+        ["requests", "time", "scale"].map(|part| format!("<!-- {part} --><!-- /{part} -->"));
+    std::fs::write(&page, sections.join("\n"))?;
+    let output = Command::new(variable("RIVVEN_E2E_MEASURE")?)
+        .args(["--runs=1", "--clusters=3", "--simulated=20", "--page"])
+        .arg(&page)
+        .output()
+        .await?;
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    // The targets for time need a quiet machine and several runs.
+    let written = std::fs::read_to_string(&page)?;
+    for line in [
+        "| – objects created | 7 (7 to 7) |",
+        "| **Ratio within a pair** |",
+        "| Topics | 200 |",
+        "| a restart writes nothing | yes |",
+    ] {
+        ensure!(written.contains(line), "no {line:?} in {written}");
+    }
+    ensure!(page.with_extension("svg").exists(), "no picture");
     Ok(())
 }

@@ -1,0 +1,93 @@
+//! The measurements of `docs/performance.md`. Each part prints its results and writes them to its
+//! section of the page.
+
+mod bare;
+#[allow(
+    dead_code,
+    clippy::expect_used,
+    clippy::unwrap_used,
+    reason = "the model's tests use the rest"
+)]
+#[path = "../../../model/support/broker.rs"]
+mod broker;
+mod chart;
+mod page;
+mod requests;
+mod scale;
+mod servers;
+mod simulation;
+mod time;
+mod usage;
+mod watch;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Parser, ValueEnum};
+
+/// The model allocates as much as the operator does.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[derive(Parser)]
+struct Cli {
+    /// The parts to measure. All by default.
+    parts: Vec<Part>,
+    /// The page to write the results to. The picture is written beside it.
+    #[arg(long, required_unless_present = "simulate")]
+    page: Option<PathBuf>,
+    /// The numbers of clusters that `time` creates at once.
+    #[arg(long, value_delimiter = ',', default_value = "60,200")]
+    clusters: Vec<u32>,
+    /// The number of runs of `requests`, and of pairs of runs of `time`.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
+    /// The numbers of clusters for `scale`.
+    #[arg(long, value_delimiter = ',', default_value = "10,250,500,750,1000")]
+    simulated: Vec<u32>,
+    /// Runs one simulation. `scale` passes this in a new network namespace.
+    #[arg(long, hide = true)]
+    simulate: Option<u32>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Part {
+    /// The requests for one cluster, and the delay of its first topic.
+    Requests,
+    /// The time until many clusters are Ready, beside their bare objects.
+    Time,
+    /// Up to a thousand clusters on the model of Kubernetes.
+    Scale,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let cli = Cli::parse();
+    if let Some(clusters) = cli.simulate {
+        let result = simulation::run(clusters).await?;
+        println!("{}", serde_json::to_string(&result)?);
+        return Ok(());
+    }
+    let page = cli.page.unwrap_or_default();
+    let parts = if cli.parts.is_empty() {
+        Part::value_variants()
+    } else {
+        &cli.parts[..]
+    };
+    for part in parts {
+        let (name, results) = match part {
+            Part::Requests => ("requests", Box::pin(requests::measure(cli.runs)).await?),
+            Part::Time => (
+                "time",
+                Box::pin(time::measure(&cli.clusters, cli.runs)).await?,
+            ),
+            Part::Scale => (
+                "scale",
+                scale::measure(&cli.simulated, &page.with_extension("svg")).await?,
+            ),
+        };
+        println!("\n{results}");
+        page::write(&page, name, &results)?;
+    }
+    Ok(())
+}

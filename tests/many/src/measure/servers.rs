@@ -1,0 +1,103 @@
+//! Serves the models of Kubernetes, brokers and workers over TCP, to an operator in another process.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use rivven_e2e::variable;
+use rivven_operator::broker::{Access, BrokerAddress};
+use rivven_operator::k8s::pod;
+use rivven_operator::names;
+use rivven_sim::Sim;
+use tokio::net::TcpListener;
+
+use crate::broker::Fleet;
+
+/// The default health port of workers.
+const WORKER_PORT: u16 = 8080;
+const FIRST_BROKER: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
+
+/// Passes HTTP requests to a client of the model, and returns the address to send them to.
+pub async fn api_server(client: Client) -> Result<SocketAddr> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let address = listener.local_addr()?;
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        let client = client.clone();
+        async move {
+            let (head, body) = request.into_parts();
+            let body = body.collect().await?.to_bytes().to_vec();
+            anyhow::Ok(
+                client
+                    .send(http::Request::from_parts(head, body.into()))
+                    .await?,
+            )
+        }
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let _ = stream.set_nodelay(true);
+            let stream = TokioIo::new(stream);
+            tokio::spawn(http1::Builder::new().serve_connection(stream, service.clone()));
+        }
+    });
+    Ok(address)
+}
+
+/// Gives the broker of each cluster, by namespace and name, a loopback address and its DNS name.
+/// Workers have the loopback addresses of their pods.
+pub async fn pods(sim: &Sim, clusters: &[(String, String)]) -> Result<()> {
+    let Access::Piped(connect) = Fleet::new(sim).access() else {
+        bail!("the model's brokers have no pipes");
+    };
+    let (mut hosts, mut brokers) = (String::new(), HashMap::new());
+    for (bits, (namespace, name)) in (FIRST_BROKER.to_bits()..).zip(clusters) {
+        let ip = IpAddr::from(Ipv4Addr::from_bits(bits));
+        let broker = BrokerAddress {
+            namespace: namespace.clone(),
+            pod: names::pod(name, 0),
+            host: names::host(name, namespace, 0, "cluster.local"),
+            client_port: names::CLIENT_PORT,
+            api_port: names::API_PORT,
+            tls: None,
+            logins: Vec::new(),
+        };
+        writeln!(hosts, "{ip} {}", names::dialled(&broker.host))?;
+        brokers.insert(ip, broker);
+    }
+    std::fs::write(variable("RIVVEN_HOSTS")?, hosts)?;
+    let brokers = Arc::new(brokers);
+    for port in [names::CLIENT_PORT, names::API_PORT, WORKER_PORT] {
+        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+        let (sim, brokers, connect) = (sim.clone(), brokers.clone(), connect.clone());
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let (sim, brokers, connect) = (sim.clone(), brokers.clone(), connect.clone());
+                tokio::spawn(async move {
+                    stream.set_nodelay(true)?;
+                    let ip = stream.local_addr()?.ip();
+                    let address = brokers.get(&ip).cloned().or_else(|| worker(&sim, ip));
+                    let mut pipe = connect(&address.context("no pod has this address")?, port);
+                    anyhow::Ok(tokio::io::copy_bidirectional(&mut stream, &mut pipe).await?)
+                });
+            }
+        });
+    }
+    Ok(())
+}
+
+fn worker(sim: &Sim, ip: IpAddr) -> Option<BrokerAddress> {
+    let ip = ip.to_string();
+    let found = sim
+        .select("pods", |pod| pod["status"]["podIP"] == ip)
+        .pop()?;
+    pod::address(&serde_json::from_value::<Pod>(found).ok()?, WORKER_PORT)
+}

@@ -1,0 +1,148 @@
+//! Creates many clusters at once on the local Kubernetes, with the operator and as bare objects.
+
+use std::time::Instant;
+
+use anyhow::Result;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use rivven_e2e::audit::Mark;
+use rivven_e2e::{Place, operator, variable};
+
+use crate::bare::{self, Objects};
+use crate::page::{self, Spread, number, row};
+use crate::{usage, watch};
+
+const MAX_RATIO: f64 = 1.05;
+/// As many as the operator reconciles at once in one namespace.
+const CONCURRENCY: usize = 16;
+
+struct Run {
+    seconds: f64,
+    api_server_seconds: f64,
+    operator_seconds: f64,
+    operator_requests: f64,
+    operator_mib: f64,
+}
+
+struct Pair {
+    operator: Run,
+    bare: Run,
+}
+
+impl Pair {
+    fn ratio(&self) -> f64 {
+        self.operator.seconds / self.bare.seconds
+    }
+}
+
+type Figure = (&'static str, usize, fn(&Pair) -> f64);
+
+/// The title, the digits and the value of each row.
+const FIGURES: [Figure; 8] = [
+    ("All Ready with the operator, s", 1, |pair| {
+        pair.operator.seconds
+    }),
+    ("All ready as bare objects, s", 1, |pair| pair.bare.seconds),
+    ("**Ratio within a pair**", 2, Pair::ratio),
+    (
+        "API server's processor time with the operator, s",
+        1,
+        |pair| pair.operator.api_server_seconds,
+    ),
+    (
+        "API server's processor time for bare objects, s",
+        1,
+        |pair| pair.bare.api_server_seconds,
+    ),
+    ("Operator's processor time, s", 1, |pair| {
+        pair.operator.operator_seconds
+    }),
+    ("Operator's requests per cluster", 1, |pair| {
+        pair.operator.operator_requests
+    }),
+    ("Operator's resident memory, MiB", 0, |pair| {
+        pair.operator.operator_mib
+    }),
+];
+
+pub async fn measure(sizes: &[u32], pairs: u32) -> Result<String> {
+    operator::ensure(&[]).await?;
+    let objects = Objects::copy().await?;
+    let mut columns = Vec::new();
+    for &clusters in sizes {
+        let mut all = Vec::new();
+        for nth in 0..pairs {
+            // The order alternates, because a run may leave the machine warmer or busier.
+            let (operator, bare) = if nth % 2 == 0 {
+                (
+                    run(clusters, None).await?,
+                    run(clusters, Some(&objects)).await?,
+                )
+            } else {
+                let bare = run(clusters, Some(&objects)).await?;
+                (run(clusters, None).await?, bare)
+            };
+            all.push(Pair { operator, bare });
+        }
+        columns.push((clusters, all));
+    }
+    let head = format!("Median of {pairs} pairs (least to most)");
+    let mut rows = vec![row(&head, sizes, |size| format!("{size} clusters"))];
+    rows.extend(FIGURES.map(|(title, digits, value)| {
+        row(title, &columns, |(_, all)| {
+            Spread::of(all, value).text(digits)
+        })
+    }));
+    let targets = page::targets(columns.iter().map(|(clusters, all)| {
+        (
+            format!("{clusters} clusters take at most {MAX_RATIO} times as long as bare objects"),
+            Spread::of(all, Pair::ratio).median() <= MAX_RATIO,
+        )
+    }));
+    Ok(format!("{}\n{targets}", page::table(&rows)))
+}
+
+/// Creates these `objects` for each cluster, or else a `RivvenCluster`.
+async fn run(clusters: u32, objects: Option<&Objects>) -> Result<Run> {
+    let (place, count) = (Place::alone("time").await?, usize::try_from(clusters)?);
+    let pid_file = format!("{}/run/kube-apiserver.pid", variable("RIVVEN_STATE")?);
+    let api_server = std::fs::read_to_string(pid_file)?.trim().parse()?;
+    let pid = operator::pid()?;
+    let cpu = || anyhow::Ok([usage::cpu_seconds(api_server)?, usage::cpu_seconds(pid)?]);
+    let create = async |nth: u32| match objects {
+        Some(objects) => objects.create(&place, &format!("c{nth}")).await,
+        None => place
+            .cluster(&format!("c{nth}"), bare::spec())
+            .await
+            .map(drop),
+    };
+    let ready = async {
+        match objects {
+            Some(_) => watch::all_ready(place.api(), count, watch::is_pod_ready).await,
+            None => watch::all_ready(place.api(), count, watch::is_cluster_ready).await,
+        }
+    };
+    watch::operator_idle().await?;
+
+    let (mark, before, began) = (Mark::now()?, cpu()?, Instant::now());
+    let created = stream::iter((0..clusters).map(|nth| create(nth))).buffer_unordered(CONCURRENCY);
+    let (ended, ()) = futures::try_join!(Box::pin(ready), created.try_collect::<()>())?;
+    let after = cpu()?;
+
+    watch::operator_idle().await?;
+    let run = Run {
+        seconds: (ended - began).as_secs_f64(),
+        api_server_seconds: after[0] - before[0],
+        operator_seconds: after[1] - before[1],
+        operator_requests: number(mark.requests(operator::USER)?.values().sum()) / number(count),
+        operator_mib: usage::resident_mib(pid)?,
+    };
+    let deleted = Instant::now();
+    watch::delete(&place).await?;
+    let how = objects.map_or("with the operator", |_| "as bare objects");
+    println!(
+        "{clusters} clusters {how}: ready after {:.1} s, deleted after {:.1?}",
+        run.seconds,
+        deleted.elapsed()
+    );
+    Ok(run)
+}

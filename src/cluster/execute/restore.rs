@@ -21,8 +21,14 @@ pub(crate) async fn record_rebuild(
     stage: Stage,
 ) -> StepResult {
     executor.ensure_sole_leader().await?;
-    let mut annotations =
-        json!({ names::REBUILD_STATE: json!(State { stage, ..recorded(cluster) }).to_string() });
+    let state = State {
+        stage,
+        ..recorded(cluster)
+    };
+    // A cluster that was never rebuilt keeps no trace of the setting.
+    let is_needed = stage != Stage::Off || state.rebuilt_at.is_some();
+    let text = is_needed.then(|| json!(state).to_string());
+    let mut annotations = json!({ names::REBUILD_STATE: text });
     if !stage.lacks_volume() {
         annotations[names::REBUILD] = json!(null);
     }

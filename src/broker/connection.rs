@@ -22,6 +22,8 @@ use super::stream::Stream;
 
 /// The number of requests that may wait to be written.
 const QUEUE_SIZE: usize = 64;
+/// Small, because there may be thousands of connections. Larger responses bypass the buffer.
+const READ_BUFFER: usize = 512;
 
 /// A connection to a broker. It ends when this is dropped.
 pub(super) struct Connection {
@@ -133,7 +135,7 @@ async fn write_requests(
     mut queue: mpsc::Receiver<Pending>,
     waiters: &Waiters,
 ) -> Result<(), Error> {
-    let mut batch = Vec::with_capacity(QUEUE_SIZE);
+    let mut batch = Vec::new();
     while queue.recv_many(&mut batch, QUEUE_SIZE).await > 0 {
         let mut frames = Vec::new();
         {
@@ -157,7 +159,7 @@ async fn read_responses(
     waiters: &Waiters,
     allowance: &Allowance,
 ) -> Result<(), Error> {
-    let mut reader = BufReader::new(reader);
+    let mut reader = BufReader::with_capacity(READ_BUFFER, reader);
     loop {
         let length = reader.read_u32().await.map_err(Error::unreachable)? as usize;
         if length > MAX_MESSAGE_SIZE {

@@ -105,7 +105,12 @@ impl Watches {
     {
         let (key, value) = names::MANAGED_BY;
         let config = watcher::Config::default().labels(&format!("{key}={value}"));
-        let (_, events) = self.fill(cache, watcher(self.api(), config).modify(K::lean));
+        let events = watcher(self.api(), config).modify(|object: &mut K| {
+            object.lean();
+            // A parsed list has spare capacity, and its items take kilobytes. A clone has none.
+            *object = K::clone(object);
+        });
+        let (_, events) = self.fill(cache, events);
         let changes = events.touched_objects().filter_map(move |object| {
             let object = object.ok().inspect(&on_change);
             std::future::ready(object.map(|mut object| std::mem::take(object.meta_mut())))

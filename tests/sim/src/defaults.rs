@@ -198,7 +198,7 @@ fn service(store: &mut Store, o: &mut Value, old: Option<&Value>) {
     if o["spec"].get("clusterIP").is_none() {
         o["spec"]["clusterIP"] = match old {
             Some(old) => old["spec"]["clusterIP"].clone(),
-            None => format!("10.96.1.{}", store.next() % 250 + 1).into(),
+            None => cluster_ip(store.next()).into(),
         };
     }
     if o["spec"].get("clusterIPs").is_none() {
@@ -324,4 +324,8 @@ fn rewrite(quantity: &mut Value) {
     if let Some(canonical) = quantity::canonical(&given) {
         *quantity = canonical.into();
     }
+}
+
+fn cluster_ip(serial: u32) -> String {
+    format!("10.96.{}.{}", serial / 250 % 250 + 1, serial % 250 + 1)
 }

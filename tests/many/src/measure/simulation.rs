@@ -23,7 +23,7 @@ const RESOURCES: [&str; 3] = [
     "rivvenconnects.rivven.io",
 ];
 const METRICS: &str = "127.0.0.1:8180";
-const LIMIT: Duration = Duration::from_mins(10);
+const LIMIT: Duration = Duration::from_mins(5);
 /// The least pause between two runs of Kubernetes' controllers.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The operator is idle after this time without a request, and with less than a tenth of a core.
@@ -156,7 +156,7 @@ impl Operator {
             .args(["--metrics-addr", METRICS, "--health-addr", "127.0.0.1:8181"])
             .env_clear()
             .env("KUBECONFIG", kubeconfig.path())
-            .stdout(std::process::Stdio::null())
+            .stderr(tempfile::tempfile()?)
             .kill_on_drop(true)
             .spawn()?;
         Ok(Self {

@@ -124,7 +124,7 @@ async fn run(clusters: u32, objects: Option<&Objects>) -> Result<Run> {
     watch::operator_idle().await?;
 
     let (mark, before, began) = (Mark::now()?, cpu()?, Instant::now());
-    let created = stream::iter((0..clusters).map(|nth| create(nth))).buffer_unordered(CONCURRENCY);
+    let created = stream::iter((0..clusters).map(create)).buffer_unordered(CONCURRENCY);
     let (ended, ()) = futures::try_join!(Box::pin(ready), created.try_collect::<()>())?;
     let after = cpu()?;
 

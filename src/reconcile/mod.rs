@@ -162,7 +162,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
     ) -> Result<Option<Duration>, StepError> {
         let (ctx, uid) = (self.ctx, self.object.uid().unwrap_or_default());
         let (mut failed, mut rejected) = (None, false);
-        let mut reporter = StepReporter::new(ctx, observed);
+        let mut events = StepReporter::new(ctx, observed);
         for (index, step) in decision.steps.iter().enumerate() {
             if failed.is_some() && !step.runs_after_failure() {
                 continue;
@@ -172,7 +172,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
             }
             let result = self.object.execute(ctx, observed, step).await;
             ctx.record_write(self.object.meta());
-            reporter.step(&self.object, step, &result).await;
+            events.step(&self.object, step, &result).await;
             match result {
                 Err(error) if error.is_remembered_rejection() => rejected = true,
                 Err(error) if failed.is_none() => {
@@ -192,7 +192,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
                 _ => {}
             }
         }
-        reporter.flush(&self.object).await;
+        events.flush(&self.object).await;
         let Some((step, error)) = failed else {
             return Ok(rejected.then_some(AFTER_REJECTION));
         };

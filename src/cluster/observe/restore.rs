@@ -91,6 +91,8 @@ pub(super) async fn observe_restore_job(
     };
     let claim = match cached {
         Some(cached) => Some(cached.as_ref().clone()),
+        // Nothing is restored, and `volumes` looks for a foreign claim.
+        None if stored.is_first_attempt => None,
         None => {
             observer
                 .reader

@@ -27,6 +27,7 @@ use crate::observer::{Observer, Settings};
 use crate::shared::brokers::broker_pod;
 use crate::shared::{canary, rebuild};
 
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Stored<'a> {
     pub(super) cluster: &'a RivvenCluster,
     pub(super) key: ObjectKey<'a>,

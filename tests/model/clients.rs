@@ -3,6 +3,8 @@
 use crate::generations::{ALONE, upgraded};
 use crate::support::broker::Fleet;
 use crate::support::{World, change, cluster, replace, status};
+use k8s_openapi::ByteString;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 
 const CLUSTERS: &str = "rivvenclusters.rivven.io";
@@ -105,4 +107,52 @@ async fn clients_of_an_older_cluster_go_on_until_its_owner_says_where_they_are()
     changed(&world, anywhere).await;
     assert_eq!(clients(&world)[2], json!({ "namespaceSelector": {} }));
     assert_eq!(told(&world), None, "it is meant");
+}
+
+/// Creates the Secrets `brokers` and `clients`, each with its own CA.
+fn put_certificates(world: &World<Fleet>) {
+    let [brokers, clients] = ["brokers", "clients"].map(|name| {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    });
+    let key = KeyPair::generate().unwrap();
+    let names = vec!["*.rivven-x-headless.default.svc.cluster.local".to_owned()];
+    let certificate = CertificateParams::new(names)
+        .unwrap()
+        .signed_by(&key, &brokers)
+        .unwrap();
+    let bytes = |pem: String| ByteString(pem.into_bytes());
+    let own = json!({
+        "tls.crt": bytes(certificate.pem()), "tls.key": bytes(key.serialize_pem()), "ca.crt": bytes(brokers.pem()),
+    });
+    let trusted = json!({ "ca.crt": bytes(clients.pem()) });
+    for (name, data) in [("brokers", own), ("clients", trusted)] {
+        world.sim.apply(json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name, "namespace": "default" }, "data": data,
+        }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn external_access_is_not_open_with_mutual_tls() {
+    let mut world = World::<Fleet>::new(1);
+    world.start(|_| {});
+    put_certificates(&world);
+    let spec = json!({ "replicas": 1, "externalAccess": { "type": "NodePort" } });
+    world.sim.apply(cluster(&spec));
+    world.settle().await.unwrap();
+    assert_eq!(told(&world).as_deref(), Some("OpenToOutside"));
+
+    // TLS alone admits every client.
+    for (client_ca, reason) in [
+        (None, Some("OpenToOutside")),
+        (Some("clients"), None),
+        (None, Some("OpenToOutside")),
+    ] {
+        let tls = json!({ "enabled": true, "certSecretName": "brokers", "clientCaSecretName": client_ca });
+        changed(&world, json!({ "tls": tls })).await;
+        assert_eq!(told(&world).as_deref(), reason, "{:#}", status(&world));
+    }
 }

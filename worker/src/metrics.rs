@@ -37,7 +37,8 @@ pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<Strin
 
 fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
     let [events, errors, dead_letters]: [Family<Labels, Counter>; 3] = Default::default();
-    let [running, states, backlog]: [Family<Labels, Gauge<u64, AtomicU64>>; 3] = Default::default();
+    let [running, states, backlog, delay]: [Family<Labels, Gauge<u64, AtomicU64>>; 4] =
+        Default::default();
     for status in statuses.iter().filter(|status| status.role == role) {
         let report = status.report();
         let labels = vec![(role.as_str(), status.name.replace(['"', '\\', '\n'], "_"))];
@@ -53,6 +54,9 @@ fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
             .set((report.status == State::Running).into());
         if let Some(value) = report.lag.or(report.retained_wal_bytes) {
             backlog.get_or_create(&labels).set(value);
+        }
+        if let Some(seconds) = report.lag_seconds {
+            delay.get_or_create(&labels).set(seconds);
         }
         for state in State::ALL {
             let mut labels = labels.clone();
@@ -71,6 +75,11 @@ fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
             "retained_wal_bytes",
             "WAL that the slot holds back",
             backlog,
+        );
+        registry.register(
+            "lag_seconds",
+            "Age of the last change when it was published",
+            delay,
         );
     } else {
         registry.register("lag", "Records after the committed offsets", backlog);

@@ -68,6 +68,9 @@ pub(crate) struct Report {
     pub(crate) dead_letters: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<u64>,
+    /// The age of a CDC source's last published change when the broker acknowledged it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retained_wal_bytes: Option<u64>,
     /// Whether the last request reached the broker.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use anyhow::{Result, ensure};
+use chrono::{DateTime, Utc};
 use futures::future::try_join_all;
 use rivven_protocol::BatchRecord;
 use serde::Deserialize;
@@ -45,6 +46,8 @@ pub(crate) struct Publisher {
     buffer: HashMap<Partition, Vec<BatchRecord>>,
     records: usize,
     bytes: usize,
+    /// When the database logged the last change in the buffer.
+    logged_at: Option<DateTime<Utc>>,
 }
 
 impl Publisher {
@@ -57,9 +60,15 @@ impl Publisher {
             buffer: HashMap::new(),
             records: 0,
             bytes: 0,
+            logged_at: None,
         };
         publisher.partitions(&target.topic).await?;
         Ok(publisher)
+    }
+
+    /// Makes the next [`Self::flush`] report the time since `logged_at` as the lag.
+    pub(crate) fn measure_lag_from(&mut self, logged_at: DateTime<Utc>) {
+        self.logged_at = Some(logged_at);
     }
 
     /// The broker is only known to have the record after the next [`Self::flush`].
@@ -104,6 +113,11 @@ impl Publisher {
                 requests.push(broker.publish(partition, records.clone()));
             }
             try_join_all(requests).await?;
+        }
+        if let Some(logged_at) = self.logged_at.take() {
+            // Negative if the database's clock is ahead.
+            let seconds = Utc::now().signed_duration_since(logged_at).num_seconds();
+            self.context.status.lock().lag_seconds = Some(u64::try_from(seconds).unwrap_or(0));
         }
         self.context.status.add_records(self.records);
         self.buffer.clear();

@@ -133,6 +133,9 @@ impl Table {
     ) -> Result<()> {
         let (route, record) = self.encode(change, origin)?;
         origin.sequence += 1;
+        if !origin.snapshot {
+            publisher.measure_lag_from(origin.timestamp);
+        }
         publisher.push(&self.topic, route, record).await
     }
 

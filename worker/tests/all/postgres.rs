@@ -167,6 +167,29 @@ async fn what_would_leak_or_lose_data_is_an_error() {
 }
 
 #[tokio::test]
+async fn lag_is_the_age_of_the_last_published_change() {
+    let broker = Broker::start().await;
+    let database =
+        Postgres::start("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)")
+            .await;
+    let source = database.source(&json!(["items"]));
+    let worker = Worker::source(&broker, &source);
+    worker.processed("in", 1).await;
+    let report = worker.reports("in", |_| true).await;
+    assert!(report["lag_seconds"].is_null(), "a snapshot has no lag");
+    drop(worker);
+
+    database.sql("INSERT INTO items VALUES (2)");
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let worker = Worker::source(&broker, &source);
+    worker
+        .reports("in", |report| report["lag_seconds"].as_u64() >= Some(2))
+        .await;
+    let metrics = worker.get("/metrics").await.1;
+    assert!(metrics.contains("rivven_connect_source_lag_seconds{source=\"in\"} "));
+}
+
+#[tokio::test]
 async fn snapshot_modes_decide_what_a_start_copies() {
     let broker = Broker::start().await;
     let database =

@@ -190,6 +190,23 @@ async fn lag_is_the_age_of_the_last_published_change() {
 }
 
 #[tokio::test]
+async fn listed_columns_hide_a_masked_column_whose_name_is_reused() {
+    let broker = Broker::start().await;
+    let database = Postgres::start("CREATE TABLE users (id int PRIMARY KEY, email text)").await;
+    let tables =
+        json!([{ "table": "users", "columns": ["id", "email"], "column_masks": { "email": "*" } }]);
+    let worker = Worker::source(&broker, &database.source(&tables));
+    worker.running("in").await;
+    database.sql("ALTER TABLE users RENAME email TO old_email; ALTER TABLE users ADD email text");
+    database.sql("INSERT INTO users VALUES (1, 'private 1', 'private 2')");
+    assert_eq!(
+        broker.changes(TOPIC, 1).await[0],
+        json!(["insert", { "id": "1", "email": "*" }])
+    );
+    assert!(!format!("{:?}", broker.records(TOPIC).await).contains("private"));
+}
+
+#[tokio::test]
 async fn snapshot_modes_decide_what_a_start_copies() {
     let broker = Broker::start().await;
     let database =

@@ -375,6 +375,21 @@ mod tests {
         );
     }
 
+    /// A spec may rely on this, so separate roots for servers would refuse a working cluster.
+    #[test]
+    fn brokers_certificate_may_come_from_the_clients_ca() {
+        let (own, clients) = (authority("own"), authority("clients"));
+        let (certificate, key) = issued(&clients, HOST);
+        let certificate = Certificate::read(
+            certificate.as_bytes(),
+            key.as_bytes(),
+            Some(own.pem().as_bytes()),
+            Some(clients.pem().as_bytes()),
+        )
+        .unwrap();
+        assert_eq!(certificate.problem(HOST, day()), None);
+    }
+
     #[test]
     fn a_key_is_never_shown() {
         let ca = authority("ca");

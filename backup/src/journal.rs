@@ -21,6 +21,7 @@ use crate::Record;
 use crate::archive::{Archive, LARGEST_FILE, detached, intact, sha256};
 use crate::avro::{self, Blocks};
 use crate::point::RecordId;
+use crate::topics::Choice;
 
 const JOURNAL: &str = "journal";
 /// The folder of a follower without a name. No backup can be called so.
@@ -47,6 +48,9 @@ pub(crate) struct Step {
     pub time: DateTime<Utc>,
     /// With this step, all records that were acknowledged before this time are saved.
     pub complete: Option<DateTime<Utc>>,
+    /// The topics that `complete` applies to.
+    #[serde(default, skip_serializing_if = "Choice::is_everything")]
+    pub choice: Choice,
     pub topics: BTreeMap<String, Vec<Change>>,
 }
 

@@ -90,18 +90,19 @@ pub(crate) async fn rebuild(
         return Err(Blocked::UnconfirmedLoss(message).into());
     }
     let mut source = Restorable::load(archive, moment).await?;
-    let (point, until) = (source.name.clone(), source.state.until.unwrap_or_default());
+    let (point, until) = (source.name.clone(), complete_until(&source.state, choice));
     let backup = identity
         .backup_name
         .clone()
         .or_else(|| source.state.bases.first()?.notes.backup.clone());
-    let gap = gap_since(source.state.rebuilt.unwrap_or(until).max(until));
     let highest = match moment {
         Moment::Newest => HashMap::new(),
         _ => highest_offsets(archive, &source).await?,
     };
     let mut lost = Vec::new();
     for ((topic, partition), history) in source.state.partitions() {
+        let known_until = source.state.until_of(topic).max(source.state.rebuilt);
+        let gap = gap_since(known_until.unwrap_or_default());
         let open_gap = history.gaps.last().filter(|gap| gap.end == history.end);
         let highest = highest
             .get(&(topic.to_owned(), partition))
@@ -160,6 +161,13 @@ pub(crate) async fn rebuild(
 }
 
 const CHANGED: &str = "another run changed the archive during the rebuild: run it again";
+
+/// The time up to which all chosen topics are complete.
+fn complete_until(state: &State, choice: &Choice) -> DateTime<Utc> {
+    let chosen = state.topics.keys().filter(|topic| choice.has(topic));
+    let earliest = chosen.filter_map(|topic| state.until_of(topic)).min();
+    earliest.or(state.until).unwrap_or_default()
+}
 
 /// More offsets than a partition can have given out since a time.
 fn gap_since(time: DateTime<Utc>) -> u64 {

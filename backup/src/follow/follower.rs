@@ -200,6 +200,7 @@ impl Follower {
         self.problems.extend(live.unmatched(choice));
         if !self.changes.is_empty() || self.is_unfinished && is_complete {
             self.changes.step.complete = is_complete.then_some(began);
+            self.changes.step.choice.clone_from(choice);
             self.changes.add_details(&self.saved, &live)?;
             if self.groups_due <= Instant::now() {
                 let groups =

@@ -39,8 +39,10 @@ pub(crate) struct State {
     pub bases: Vec<Base>,
     pub topics: BTreeMap<String, SavedTopic>,
     pub groups: Groups,
-    /// All records that were acknowledged before this time are part of it.
+    /// All records that were acknowledged before this time are part of it, except in `left_out`.
     pub until: Option<DateTime<Utc>>,
+    /// The topics that a follower did not choose, and the time up to which each is complete.
+    pub(super) left_out: BTreeMap<String, Option<DateTime<Utc>>>,
     /// What `until` becomes if the next restore point has the records that the journal lacks.
     pub(super) completed: Option<DateTime<Utc>>,
     /// When a rebuild last skipped offsets.
@@ -85,6 +87,18 @@ impl State {
     /// The restore point that decides on a topic.
     pub fn base_of(&self, topic: &str) -> Option<&Base> {
         self.bases.iter().find(|base| base.notes.choice.has(topic))
+    }
+
+    /// All records of a topic that were acknowledged before this time are part of the state.
+    pub fn until_of(&self, topic: &str) -> Option<DateTime<Utc>> {
+        let is_closed = |saved: &SavedTopic| saved.partitions.iter().all(|history| history.closed);
+        match self.left_out.get(topic) {
+            Some(until) if !self.topics.get(topic).is_some_and(is_closed) => {
+                let began = self.base_of(topic).map(|base| base.notes.began);
+                began.max(*until).min(self.until)
+            }
+            _ => self.until,
+        }
     }
 
     /// An empty restore point that sorts after those of this state, also if their clock was a little
@@ -197,10 +211,22 @@ impl State {
         let complete = step.complete.filter(|_| left_to_next.is_empty());
         self.completed = self.completed.max(complete);
         if complete.is_some() && self.hole().is_none() {
-            self.until = self.until.max(complete);
+            self.advance(complete, &step.choice);
             self.broken = None;
         }
         Ok(())
+    }
+
+    /// Notes that the chosen topics are complete up to a time. The others keep the time they had.
+    fn advance(&mut self, complete: Option<DateTime<Utc>>, choice: &Choice) {
+        for name in self.topics.keys() {
+            if !choice.has(name) {
+                self.left_out.entry(name.clone()).or_insert(self.until);
+            } else if let Some(until) = self.left_out.get_mut(name) {
+                *until = complete.max(*until);
+            }
+        }
+        self.until = self.until.max(complete);
     }
 
     fn limit(&self) -> i64 {

@@ -8,7 +8,7 @@ use rivven_backup::point::Groups;
 use serde_json::json;
 
 use crate::broker::Released;
-use crate::cli::{Site, broker_with, publish, shop, until_now};
+use crate::cli::{Site, broker_with, publish, shop, time, until_now};
 use crate::continuous::followed_shop;
 use crate::made::{add, record, records};
 
@@ -80,6 +80,37 @@ async fn consumers_that_were_ahead_of_the_archive_skip_no_new_record() {
     let newer = publish(&broker, "orders", 1).await;
     assert_eq!(consumed(&broker, 4).await, [4, new, newer]);
     assert_backups_continue(&site, &broker).await;
+}
+
+#[tokio::test]
+async fn a_topic_that_the_follower_leaves_out_is_lost_since_its_restore_point() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "--backup-name hourly --topics payments")
+        .await
+        .ok();
+    let unsaved = Utc::now();
+    publish(&broker, "payments", 1).await;
+    site.create(&broker, "--topics orders").await.ok();
+    let only_orders = format!("{} --topics orders", broker.address);
+    let follower = site.follow(&only_orders, 1).await;
+    // Each round takes a second, so the two gaps differ.
+    for _ in 0..3 {
+        publish(&broker, "orders", 1).await;
+        follower.caught_up().await;
+    }
+    follower.kill().await;
+
+    let result = site.volume("--rebuild").await.1.ok();
+    assert!(time(&result["until"]).unwrap() <= unsaved, "{result}");
+    let gap = |index: usize, topic: &str| {
+        let lost = &result["lost"][index];
+        assert_eq!(lost["topic"], topic);
+        lost["to"].as_u64().unwrap() - lost["from"].as_u64().unwrap()
+    };
+    assert!(gap(1, "payments") > gap(0, "orders"), "{result}");
+
+    let orders = site.volume("--rebuild --topics orders").await.1.ok();
+    assert!(time(&orders["until"]).unwrap() > unsaved, "{orders}");
 }
 
 #[tokio::test]

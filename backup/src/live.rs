@@ -23,7 +23,7 @@ pub(crate) struct Live {
 
 impl Live {
     pub async fn read(broker: &mut Broker, choice: &Choice) -> Result<Self> {
-        let names: BTreeSet<_> = broker.topics().await?.into_iter().collect();
+        let mut names: BTreeSet<_> = broker.topics().await?.into_iter().collect();
         let mut topics = BTreeMap::new();
         for name in &names {
             if !choice.has(name) {
@@ -36,6 +36,8 @@ impl Live {
                 Err(error) => return Err(error.context(format!("the topic {name} cannot be read"))),
             }
         }
+        // A topic that was deleted meanwhile must not hide that all are gone.
+        names.retain(|name| !choice.has(name) || topics.contains_key(name));
         Ok(Self { names, topics })
     }
 

@@ -217,7 +217,8 @@ impl Follower {
     async fn compare(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Live> {
         let live = Live::read(broker, &self.settings.choice).await?;
         let has_shrunk = self.saved.partitions().any(|(of, history)| {
-            live.topics.contains_key(of.0) && live.bounds(of).unwrap_or_default().1 < history.next()
+            // A deleted topic counts too: it is a loss if no other one with records is left.
+            self.settings.choice.has(of.0) && live.bounds(of).unwrap_or_default().1 < history.next()
         });
         if self.is_compared && !has_shrunk || self.losses(broker, &live).await?.is_empty() {
             self.is_compared = true;

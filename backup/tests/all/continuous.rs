@@ -145,6 +145,26 @@ async fn a_deleted_topic_is_restored_into_the_followed_broker_and_the_restore_re
 }
 
 #[tokio::test]
+async fn deleting_the_last_topic_under_a_connected_follower_is_a_loss() {
+    let (site, broker, follower) = followed_shop().await;
+    publish(&broker, "orders", 2).await;
+    follower.caught_up().await;
+    let (until, before) = (until_now().await, broker.everything().await);
+    let point = site.points().await.pop().unwrap();
+    let mut client = broker.client().await;
+
+    client.delete_topic("payments").await.unwrap();
+    assert!(follower.caught_up().await["diverged"].is_null());
+    client.delete_topic("orders").await.unwrap();
+    let status = follower.caught_up().await;
+    assert!(status["diverged"].to_string().contains(&point), "{status}");
+
+    let result = site.create(&broker, "--keep-last 1").await.ok();
+    assert_eq!(result["protected"], serde_json::json!([point]));
+    assert_eq!(site.restored(&until).await.everything().await, before);
+}
+
+#[tokio::test]
 async fn nothing_is_written_while_nobody_publishes() {
     let (site, broker, follower) = followed_shop().await;
     publish(&broker, "orders", 1).await;

@@ -19,6 +19,7 @@ mod concurrent;
 mod continuous;
 mod cut;
 mod documents;
+mod earlier;
 mod encrypted;
 mod files;
 mod losses;

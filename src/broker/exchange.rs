@@ -162,3 +162,49 @@ async fn write_and_read(broker: &Connection, topic: &str, value: Bytes) -> Resul
         other => Err(unexpected("consume", &other)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+    use super::*;
+
+    async fn accept_handshake(listener: TcpListener) -> TcpStream {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let length = stream.read_u32().await.unwrap() as usize;
+        let mut frame = vec![0; length];
+        stream.read_exact(&mut frame).await.unwrap();
+        let (_, format, correlation) = Wire::from_wire(&frame).unwrap();
+        let accepted = Response::HandshakeResult {
+            server_version: rivven_protocol::PROTOCOL_VERSION,
+            compatible: true,
+            message: String::new(),
+        };
+        let reply = accepted.to_wire(format, correlation).unwrap();
+        let length = u32::try_from(reply.len()).unwrap();
+        stream.write_u32(length).await.unwrap();
+        stream.write_all(&reply).await.unwrap();
+        stream
+    }
+
+    #[tokio::test]
+    async fn connect_retries_until_the_port_is_open() {
+        // A bound socket reserves its port, and refuses connections until it listens.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket
+            .bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
+            .unwrap();
+        let address = socket.local_addr().unwrap();
+        let mut connecting = Box::pin(connect((address.ip().to_string(), address.port()), None));
+        // An IP address needs no lookup, so the first poll makes the first attempt.
+        assert!(connecting.as_mut().now_or_never().is_none());
+
+        let broker = tokio::spawn(accept_handshake(socket.listen(1).unwrap()));
+        assert_eq!(connecting.await.err(), None);
+        broker.await.unwrap();
+    }
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rivven_sim::{Behaviour, Fault, Matcher};
 use serde_json::{Value, json};
 
-use crate::one_broker::{close_windows, message, reports, restart_operator, running};
+use crate::one_broker::{close_windows, lose_volume, message, reports, restart_operator, running};
 use crate::support::{
     EACH, World, backup, change, condition, one_of_each, pods, ready, status, topic,
 };
@@ -255,4 +255,31 @@ async fn a_missing_cluster_or_claim_is_named() {
         world.status("rivvenbackups.rivven.io", "b")["reason"],
         "PrerequisiteMissing"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transition_to_degraded_is_logged_as_a_warning() {
+    // With a single subscriber, tracing would let another thread disable the event for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(file.reopen().unwrap())
+        .finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+    let world = running().await;
+    // Another thread may have been caching its lack of interest while the subscriber was set.
+    tracing::callsite::rebuild_interest_cache();
+    lose_volume(&world, 0);
+    reports(&world, "RecordsGone").await;
+
+    let log = std::fs::read_to_string(file.path()).unwrap();
+    assert!(log.contains(" -> Degraded: "), "{log}");
+    for line in log.lines() {
+        if line.contains(" -> Degraded: ") {
+            assert!(line.contains(" WARN "), "{line}");
+        } else if line.contains(" -> Ready: ") {
+            assert!(line.contains(" INFO "), "{line}");
+        }
+    }
 }

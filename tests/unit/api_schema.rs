@@ -121,6 +121,16 @@ fn every_field_is_described() {
 }
 
 #[test]
+fn descriptions_break_lines_only_between_paragraphs() {
+    for (path, node, _) in nodes() {
+        let description = node["description"].as_str().unwrap_or_default();
+        for paragraph in description.split("\n\n") {
+            assert!(!paragraph.contains('\n'), "{path}: {description:?}");
+        }
+    }
+}
+
+#[test]
 fn numbers_are_bounded_everywhere() {
     let mut numbers = 0;
     for (path, node, _) in nodes()

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::continuous::followed;
 use crate::one_broker::{CLUSTERS, delete, lose_volume, message, prunes, reports, uid};
 use crate::restore::{restored, restores_end, written};
+use crate::support::broker::{Topic, defaults};
 use crate::support::{World, change, condition, ready, status, topic, until};
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -246,6 +247,54 @@ async fn no_record_expires_until_a_rebuild_is_acknowledged() {
     world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
     until(&world, "expired", |_| {
         world.fleet.read("orders", 0).0.is_empty()
+    })
+    .await;
+}
+
+fn has_restore_job(world: &World) -> bool {
+    world
+        .sim
+        .get("jobs.batch", "default", "rivven-x-restore")
+        .is_some()
+}
+
+#[tokio::test(start_paused = true)]
+async fn rebuilt_records_are_not_deleted_as_leftovers_of_an_earlier_topic() {
+    const TOPICS: &str = "rivventopics.rivven.io";
+    const MADE_AT: &str = "rivven.io/topic-made-at";
+    let world = protected("Automatic").await;
+    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1 });
+    world.sim.apply(topic("orders", &spec));
+    ready(&world, 1).await.unwrap();
+    // As if the operator had created the topic over the records of a deleted one.
+    let created_at = world.sim.now().timestamp_millis();
+    world.annotate(TOPICS, "orders", MADE_AT, Some(&created_at.to_string()));
+    world.settle().await.unwrap();
+
+    lose_volume(&world, 0);
+    until(&world, "the Job created", |_| has_restore_job(&world)).await;
+    // The model's Job writes nothing, so the test fills the new volume.
+    world.fleet.wipe();
+    let orders = Topic {
+        partitions: 1,
+        config: defaults(),
+    };
+    world.fleet.put(CLAIM, "orders", orders);
+    let an_hour_earlier = created_at - 3_600_000;
+    world.fleet.publish("orders", 0, 5, Some(an_hour_earlier));
+    world.fleet.publish("orders", 0, 1, None);
+    rebuilt(&world).await;
+    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    world.pass(400).await;
+    assert_eq!(world.phase(TOPICS, "orders"), "Ready");
+    assert_eq!(world.fleet.read("orders", 0).0, [0, 1, 2, 3, 4, 5]);
+
+    // The same records are leftovers for a topic that was created after the rebuild.
+    let now = world.sim.now().timestamp_millis();
+    world.fleet.publish("orders", 0, 1, Some(now));
+    world.annotate(TOPICS, "orders", MADE_AT, Some(&now.to_string()));
+    until(&world, "the leftovers deleted", |_| {
+        !world.fleet.read("orders", 0).0.contains(&0)
     })
     .await;
 }

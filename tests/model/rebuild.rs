@@ -298,3 +298,47 @@ async fn rebuilt_records_are_not_deleted_as_leftovers_of_an_earlier_topic() {
     })
     .await;
 }
+
+/// Stops the cluster and starts it again. Fails if a broker starts in between.
+async fn stop_and_start(world: &World) {
+    let since = world.sim.history().len();
+    change(world, &json!({ "stopped": true }));
+    until(world, "stopped", |status| status["reason"] == "Stopped").await;
+    world.pass(120).await;
+    assert_eq!(status(world)["reason"], "Stopped");
+    let history = world.sim.history();
+    let mut brokers = history[since..]
+        .iter()
+        .filter(|entry| entry.key.name == "rivven-x-0")
+        .filter_map(|entry| entry.after.as_deref());
+    assert!(!brokers.any(|pod| pod["spec"]["nodeName"].is_string()));
+    change(world, &json!({ "stopped": false }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_and_start_at_any_stage_of_a_rebuild_starts_no_empty_broker() {
+    for moment in ["lost", "rebuilding", "writing"] {
+        println!("stopped while {moment}");
+        let world = protected("OnRequest").await;
+        lose_volume(&world, 0);
+        world.pass(200).await;
+        if moment == "lost" {
+            stop_and_start(&world).await;
+            world.pass(200).await;
+        }
+        assert_eq!(status(&world)["reason"], "VolumeLost");
+        assert!(!has_started(&world) && !prunes(&world));
+
+        world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+        if moment == "rebuilding" {
+            until(&world, moment, |status| status["reason"] == "Rebuilding").await;
+            stop_and_start(&world).await;
+        } else if moment == "writing" {
+            until(&world, moment, |_| has_restore_job(&world)).await;
+            stop_and_start(&world).await;
+        }
+        rebuilt(&world).await;
+        assert_eq!(status(&world)["phase"], "Ready");
+        assert!(!prunes(&world));
+    }
+}

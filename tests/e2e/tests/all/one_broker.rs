@@ -166,7 +166,7 @@ async fn a_full_disk_is_reported_and_its_repair_waits_for_no_window() -> Result<
     for line in first.lines() {
         // The plugin's exit code reports the fault.
         let printed = place.shell(&format!("{line} || true")).await?;
-        ensure!(printed.contains("WritesRefused"), "{line}: {printed}");
+        ensure!(printed.contains("refused a write"), "{line}: {printed}");
     }
     let [look] = on_call("No records are accepted")?;
     place.shell(&look).await?;

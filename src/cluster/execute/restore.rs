@@ -21,13 +21,13 @@ pub(crate) async fn record_rebuild(
     stage: Stage,
 ) -> StepResult {
     executor.ensure_sole_leader().await?;
-    let state = State {
+    let record = State {
         stage,
         ..recorded(cluster)
     };
     // A cluster that was never rebuilt keeps no trace of the setting.
-    let is_needed = stage != Stage::Off || state.rebuilt_at.is_some();
-    let text = is_needed.then(|| json!(state).to_string());
+    let is_needed = stage != Stage::Off || record.rebuilt_at.is_some();
+    let text = is_needed.then(|| json!(record).to_string());
     let mut annotations = json!({ names::REBUILD_STATE: text });
     if !stage.lacks_volume() {
         annotations[names::REBUILD] = json!(null);

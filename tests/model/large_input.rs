@@ -16,8 +16,9 @@ use crate::support::broker::{Topic, defaults};
 use crate::support::connects::CONNECTS;
 use crate::support::{World, backup, change, cluster, connect, status};
 
-/// How long a reconcile may hold its thread. Without optimization the operator is far slower.
-const LIMIT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 1000 } else { 50 });
+/// How long a reconcile may hold its thread. The tests' build is barely optimized, and even processor
+/// time grows on a busy machine. Without optimization the operator is far slower.
+const LIMIT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 1000 } else { 100 });
 
 thread_local! {
     static ENTERED: Cell<Duration> = Cell::default();

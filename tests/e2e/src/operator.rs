@@ -203,7 +203,12 @@ pub fn resident_kib() -> Result<u64> {
     memory_kib("VmRSS:")
 }
 
-/// The most that it had so far.
+/// The same without the pages of the program's file.
+pub fn anonymous_kib() -> Result<u64> {
+    memory_kib("RssAnon:")
+}
+
+/// The most resident memory that it had so far.
 pub fn peak_kib() -> Result<u64> {
     memory_kib("VmHWM:")
 }

@@ -80,6 +80,7 @@ pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
     if tally.failed == 0 {
         tally.said.clear();
     }
+    tally.said.dedup();
     let status = child.wait()?;
     // A test program that crashed has counted nothing.
     if !status.success() && tally.failed == 0 {

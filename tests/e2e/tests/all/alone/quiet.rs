@@ -34,11 +34,12 @@ async fn quiet_clusters_cost_nothing_and_are_served_beside_careless_teams() -> R
     operator::ensure(&[RESYNC, hostile::PANICS]).await?;
     let place = Place::alone("idle").await?;
     make(&place, 0..1).await?;
-    let resident = operator::resident_kib()?;
-    println!("1 idle cluster: {resident} KiB resident");
+    let (resident, data) = (operator::resident_kib()?, operator::anonymous_kib()?);
+    println!("1 idle cluster: {resident} KiB resident, of which {data} KiB are not the program");
+    // The released program adds less than 20 MiB, and the tests' build of it is larger.
     ensure!(
-        resident < 32 * 1024,
-        "at most 32 MiB with one cluster: {resident} KiB"
+        data < 12 * 1024,
+        "at most 12 MiB with one cluster: {data} KiB"
     );
     make(&place, 1..QUIET).await?;
     let resident = operator::resident_kib()?;

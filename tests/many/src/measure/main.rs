@@ -43,7 +43,7 @@ struct Cli {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// The numbers of clusters for `scale`.
-    #[arg(long, value_delimiter = ',', default_value = "10,250,500,750,1000")]
+    #[arg(long, value_delimiter = ',', default_value = "10,250,500,1000")]
     simulated: Vec<u32>,
     /// Runs one simulation. `scale` passes this in a new network namespace.
     #[arg(long, hide = true)]

@@ -90,7 +90,7 @@ pub(crate) async fn rebuild(
         return Err(Blocked::UnconfirmedLoss(message).into());
     }
     let mut source = Restorable::load(archive, moment).await?;
-    let (point, until) = (source.name.clone(), complete_until(&source.state, choice));
+    let (point, until) = (source.name.clone(), source.state.complete_until(choice));
     let backup = identity
         .backup_name
         .clone()
@@ -161,13 +161,6 @@ pub(crate) async fn rebuild(
 }
 
 const CHANGED: &str = "another run changed the archive during the rebuild: run it again";
-
-/// The time up to which all chosen topics are complete.
-fn complete_until(state: &State, choice: &Choice) -> DateTime<Utc> {
-    let chosen = state.topics.keys().filter(|topic| choice.has(topic));
-    let earliest = chosen.filter_map(|topic| state.until_of(topic)).min();
-    earliest.or(state.until).unwrap_or_default()
-}
 
 /// More offsets than a partition can have given out since a time.
 fn gap_since(time: DateTime<Utc>) -> u64 {

@@ -90,7 +90,7 @@ impl Run<'_> {
             let (source, chosen) = self.load(Moment::Newest).await?;
             let written = Written {
                 restored: Restored::new(&source.name, &chosen),
-                until: rfc3339(source.state.until.unwrap_or_default()),
+                until: rfc3339(source.state.complete_until(&args.choice)),
             };
             volume.write(&source, &chosen, &request, &written).await?;
             written

@@ -101,6 +101,13 @@ impl State {
         }
     }
 
+    /// The time up to which all chosen topics are complete.
+    pub(crate) fn complete_until(&self, choice: &Choice) -> DateTime<Utc> {
+        let chosen = self.topics.keys().filter(|topic| choice.has(topic));
+        let earliest = chosen.filter_map(|topic| self.until_of(topic)).min();
+        earliest.or(self.until).unwrap_or_default()
+    }
+
     /// An empty restore point that sorts after those of this state, also if their clock was a little
     /// ahead.
     pub fn successor(&self, notes: Notes) -> Manifest {

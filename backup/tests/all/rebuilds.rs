@@ -100,6 +100,8 @@ async fn a_topic_that_the_follower_leaves_out_is_lost_since_its_restore_point() 
     }
     follower.kill().await;
 
+    let restored = site.volume("").await.1.ok();
+    assert!(time(&restored["until"]).unwrap() <= unsaved, "{restored}");
     let result = site.volume("--rebuild").await.1.ok();
     assert!(time(&result["until"]).unwrap() <= unsaved, "{result}");
     let gap = |index: usize, topic: &str| {

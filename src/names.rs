@@ -162,6 +162,8 @@ pub(crate) const ARCHIVE: &str = "rivven.io/archive";
 pub(crate) const ARCHIVE_CLAIM: &str = "rivven.io/archive-claim";
 /// Annotation of a cluster: its volume was restored, and no record expires until this is deleted.
 pub(crate) const RESTORED: &str = "rivven.io/restored";
+/// The end of the value of [`RESTORED`] if the backup had no records.
+pub(crate) const NO_RECORDS: &str = " (no records)";
 /// Annotation of a cluster: requests a rebuild, up to a time or `latest`.
 pub(crate) const REBUILD: &str = "rivven.io/rebuild";
 /// Annotation of a cluster: the stage of its rebuild, as JSON.

@@ -79,6 +79,9 @@ condition_types! {
     RebuildPossible,
     /// A rebuild could not restore the newest records. Absent once you have acknowledged it.
     RecordsLost,
+    /// The backup that `restoreFrom` names had records. Absent if it had, or once you have confirmed
+    /// the restore.
+    RecordsRestored,
 }
 
 impl ConditionType {
@@ -100,6 +103,7 @@ impl ConditionType {
             | Self::ConnectionsAvailable
             | Self::ArchivePruned
             | Self::RebuildPossible
+            | Self::RecordsRestored
             | Self::SinksReliable
             | Self::SlotsInUse
             | Self::SpecAllowed

@@ -183,7 +183,7 @@ reasons! {
     /// The pod's volume claim is not bound.
     VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`.",
     /// The image cannot be pulled.
-    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`.",
+    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/connectors.md#choose-a-worker.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
     ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
     /// The broker exited, and the kubelet restarts it.
@@ -371,6 +371,8 @@ reasons! {
     RebuildImpossible => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
     /// The volume was rebuilt from the backup, which may lack the last records.
     RecordsLost => "Publish the missing records again if you can, then delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
+    /// The cluster started empty, because the state that `restoreFrom` names has no records.
+    NothingRestored => "If you expected records, restore an earlier state before clients publish: docs/backup.md#recover-from-a-disaster. Otherwise delete the annotation `rivven.io/restored` of the cluster.",
 }
 
 impl fmt::Display for Reason {

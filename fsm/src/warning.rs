@@ -3,6 +3,7 @@
 
 use crate::decision::{ConditionType, Decision};
 use crate::guard::list;
+use crate::phase::Phase;
 use crate::reason::Reason;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +51,12 @@ impl Warning {
         condition: ConditionType::RecordsLost,
         reason: Reason::RecordsLost,
     };
+    pub const NOTHING_RESTORED: Self = Self {
+        condition: ConditionType::RecordsRestored,
+        reason: Reason::NothingRestored,
+    };
     pub const ALL: &[Self] = &[
+        Self::NOTHING_RESTORED,
         Self::SLOT_KEPT,
         Self::RECORDS_LOST,
         Self::REBUILD_IMPOSSIBLE,
@@ -70,5 +76,18 @@ impl Warning {
         let message = format!("{findings}. {}", self.reason.remedy());
         let status = self.condition.calm() == Some(false.into());
         decision.with_condition(self.condition, status, self.reason, message)
+    }
+
+    /// Like [`Self::report`], and adds the finding to the message of a Ready object, which is all
+    /// that most people read.
+    pub fn report_prominently<S>(
+        self,
+        mut decision: Decision<S>,
+        finding: Option<&str>,
+    ) -> Decision<S> {
+        if let (Phase::Ready, Some(finding)) = (decision.phase, finding) {
+            decision.message = format!("{}, but {finding}", decision.message);
+        }
+        self.report(decision, finding.map(str::to_owned).as_slice())
     }
 }

@@ -106,6 +106,8 @@ impl Reconciler for RivvenCluster {
                 .look_again_in(Duration::from_secs(10));
         }
         let decision = Warning::RECORDS_LOST.report(decision, &observe::conditions::losses(self));
+        let empty = observe::conditions::empty_restore(self);
+        let decision = Warning::NOTHING_RESTORED.report_prominently(decision, empty.as_deref());
         let decision =
             Warning::CONNECTION_LIMIT.report(decision, observed.connection_limit.as_slice());
         Warning::NOT_ALLOWED.report(decision, &observed.not_allowed)

@@ -43,7 +43,8 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Lost records",
-        "RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing VolumeLost",
+        "NothingRestored RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing \
+         VolumeLost",
     ),
     (
         "Backups and restores",

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use crate::one_broker::CLUSTERS;
 use crate::support::broker::Fleet;
-use crate::support::{World, change, cluster, replace, status, until};
+use crate::support::{World, change, cluster, condition, replace, status, until};
 use rivven_sim::{Behaviour, Sim};
 use serde_json::{Value, json};
 
@@ -103,6 +104,39 @@ async fn the_backup_is_on_the_volume_before_the_first_broker_starts() {
     }
     assert_eq!(stands(&world), (json!("Ready"), json!("AsWanted")));
     assert!(there(&world, "jobs.batch", JOB).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
+    let empty = json!({ "point": "20200101T020000Z", "records": 0 });
+    let how = Behaviour::EndsWith(0, empty.to_string());
+    let world = begun(restored("x", "Retain"), how);
+    world.settle().await.unwrap();
+    assert_eq!(
+        status(&world)["message"],
+        "1 of 1 broker ready, but the restored backup (20200101T020000Z) had no records"
+    );
+    let reported = condition(&status(&world), "RecordsRestored");
+    assert_eq!(
+        (&reported["status"], &reported["reason"]),
+        (&json!("False"), &json!("NothingRestored"))
+    );
+    let events = world.sim.list("events.events.k8s.io");
+    let warns = |event: &Value| event["reason"] == "NothingRestored" && event["type"] == "Warning";
+    assert!(events.iter().any(warns));
+
+    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.settle().await.unwrap();
+    assert_eq!(status(&world)["message"], "1 of 1 broker ready");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_with_records_or_without_a_count_is_not_reported_as_empty() {
+    for how in [written(), Behaviour::EndsWith(0, String::new())] {
+        let world = begun(restored("x", "Retain"), how);
+        world.settle().await.unwrap();
+        assert_eq!(status(&world)["message"], "1 of 1 broker ready");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -94,7 +94,7 @@ async fn run_step(
             uid,
             restored,
         } => {
-            restore::record_restore(executor, cluster, view, &restored.point).await?;
+            restore::record_restore(executor, cluster, view, restored).await?;
             let annotations = json!({ names::RESTORING: null });
             let patch = json!({ "metadata": { "uid": uid, "annotations": annotations } });
             patch_claim(claim, patch).await?;

@@ -1,6 +1,7 @@
 //! Records restores and rebuilds on the cluster.
 
 use kube::ResourceExt;
+use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
 use serde_json::json;
 
@@ -43,7 +44,7 @@ pub(super) async fn record_restore(
     executor: &Executor,
     cluster: &RivvenCluster,
     view: &ClusterView,
-    point: &str,
+    Restored { point, records }: &Restored,
 ) -> Result<(), StepError> {
     // No backup has the canary topic.
     let mut annotations = json!({ names::CANARY: null });
@@ -67,7 +68,10 @@ pub(super) async fn record_restore(
             .to_string()
         );
     } else {
-        annotations[names::RESTORED] = json!(point);
+        // Without a restore point the count is unknown too, because the Job's pod is gone.
+        let is_empty = *records == 0 && !point.is_empty();
+        let suffix = if is_empty { names::NO_RECORDS } else { "" };
+        annotations[names::RESTORED] = json!(format!("{point}{suffix}"));
     }
     let metadata =
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });

@@ -98,6 +98,14 @@ pub(crate) fn kept_records(memory: &Memory, cluster: &RivvenCluster) -> u64 {
     .unwrap_or(0)
 }
 
+/// Reports a `restoreFrom` that had no records, until a person confirms the restore.
+pub(crate) fn empty_restore(cluster: &RivvenCluster) -> Option<String> {
+    let restored = cluster.annotations().get(names::RESTORED)?;
+    let point = restored.strip_suffix(names::NO_RECORDS)?;
+    // Users can write the annotation.
+    Some(format!("the restored backup ({point:.64}) had no records"))
+}
+
 /// Returns what the rebuilds since the last acknowledgement could not restore, the newest first.
 pub(crate) fn losses(cluster: &RivvenCluster) -> Vec<String> {
     let text = cluster

@@ -1,7 +1,6 @@
 //! The watches of one scope. Each fills a cache, and a change of an owned object triggers its
 //! owner.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::channel::mpsc::{UnboundedSender, unbounded};
@@ -11,9 +10,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource};
+use serde::Serialize;
 
 use super::triggers::{Triggers, owner};
-use crate::k8s::caches::lean::Lean;
+use crate::k8s::caches::lean::{Lean, name_and_version, outline};
+use crate::k8s::caches::packed::Packed;
 use crate::k8s::caches::progress::Progress;
 use crate::k8s::caches::shallow::Each;
 use crate::k8s::caches::{Cache, Caches};
@@ -56,24 +57,29 @@ impl Watches {
             owners: Vec::new(),
         };
         let (maps, pods) = (on.clone(), on.clone());
-        all.owned(&mut caches.stateful_sets, |_| {});
-        all.owned(&mut caches.services, |_| {});
-        all.owned(&mut caches.config_maps, move |map| maps.on_config_map(map));
-        all.owned(&mut caches.deployments, |_| {});
-        all.owned(&mut caches.jobs, |_| {});
-        all.owned(&mut caches.cron_jobs, |_| {});
-        all.owned(&mut caches.budgets, |_| {});
-        all.owned(&mut caches.policies, |_| {});
-        all.owned(&mut caches.ingresses, |_| {});
-        all.owned(&mut caches.claims, |_| {});
-        all.owned(&mut caches.pods, move |pod| pods.on_pod(pod));
+        // The kinds that every cluster has are compressed, except its ConfigMap: each topic with
+        // ACLs reads that, and it grows with their number.
+        all.packed(&mut caches.stateful_sets, name_and_version, |_| {});
+        all.packed(&mut caches.services, name_and_version, |_| {});
+        all.parsed(&mut caches.config_maps, move |map| maps.on_config_map(map));
+        all.parsed(&mut caches.deployments, |_| {});
+        all.parsed(&mut caches.jobs, |_| {});
+        all.parsed(&mut caches.cron_jobs, |_| {});
+        all.packed(&mut caches.budgets, name_and_version, |_| {});
+        all.packed(&mut caches.policies, name_and_version, |_| {});
+        all.parsed(&mut caches.ingresses, |_| {});
+        all.packed(&mut caches.claims, outline, |_| {});
+        all.packed(&mut caches.pods, outline, move |pod| pods.on_pod(pod));
         all
     }
 
     /// Watches a custom resource. Each object is parsed by itself, because any may be malformed.
     pub(super) fn custom<C: Cached>(&mut self, cache: &mut Cache<C>) -> Watch<C> {
         let events = watcher(self.api::<Each<C>>(), watcher::Config::default()).map_ok(Each::of);
-        let (store, events) = self.fill(cache, events);
+        let (store, writer) = store();
+        cache.add(self.namespace.clone(), store.clone());
+        let events = events.default_backoff().reflect(writer);
+        let events = events.inspect(self.progress.register(&self.namespace));
         let mut triggers = Vec::new();
         if let Some(label) = C::Kind::OWNER_LABEL {
             let (sender, owners) = unbounded();
@@ -99,39 +105,61 @@ impl Watches {
         }
     }
 
-    fn owned<K>(&mut self, cache: &mut Cache<K>, on_change: impl Fn(&K) + Send + 'static)
+    /// Watches an owned kind, and caches its objects parsed.
+    fn parsed<K>(&mut self, cache: &mut Cache<K>, on_change: impl Fn(&K) + Send + 'static)
     where
+        K: Namespaced + Lean + Send + Sync + 'static,
+    {
+        let (reader, mut writer) = store();
+        cache.add(self.namespace.clone(), reader);
+        // The writer stores a clone, whose lists have no spare capacity.
+        self.owned(move |event| writer.apply_watcher_event(event), on_change);
+    }
+
+    /// Watches an owned kind, and caches its objects compressed. `select_by` returns the metadata
+    /// that [`Cache::select_by_metadata`] sees.
+    fn packed<K>(
+        &mut self,
+        cache: &mut Cache<K>,
+        select_by: fn(&ObjectMeta) -> ObjectMeta,
+        on_change: impl Fn(&K) + Send + 'static,
+    ) where
+        K: Namespaced + Lean + Serialize + Send + Sync + 'static,
+    {
+        use watcher::Event::{Apply, Delete, Init, InitApply, InitDone};
+        let (reader, mut writer) = store();
+        cache.add_packed(self.namespace.clone(), reader);
+        let pack = move |object: &K| Packed::of(object, select_by(object.meta()));
+        let store = move |event: &watcher::Event<K>| {
+            writer.apply_watcher_event(&match event {
+                Apply(object) => Apply(pack(object)),
+                Delete(object) => Delete(pack(object)),
+                InitApply(object) => InitApply(pack(object)),
+                Init => Init,
+                InitDone => InitDone,
+            });
+        };
+        self.owned(store, on_change);
+    }
+
+    /// Stores each event before it counts as progress or triggers an owner.
+    fn owned<K>(
+        &mut self,
+        store: impl FnMut(&watcher::Event<K>) + Send + 'static,
+        on_change: impl Fn(&K) + Send + 'static,
+    ) where
         K: Namespaced + Lean + Send + Sync + 'static,
     {
         let (key, value) = names::MANAGED_BY;
         let config = watcher::Config::default().labels(&format!("{key}={value}"));
-        let events = watcher(self.api(), config).modify(|object: &mut K| {
-            object.lean();
-            // A parsed list has spare capacity, and its items take kilobytes. A clone has none.
-            *object = K::clone(object);
-        });
-        let (_, events) = self.fill(cache, events);
+        let events = watcher(self.api::<K>(), config).modify(K::lean);
+        let events = events.default_backoff().inspect_ok(store);
+        let events = events.inspect(self.progress.register(&self.namespace));
         let changes = events.touched_objects().filter_map(move |object| {
             let object = object.ok().inspect(&on_change);
             std::future::ready(object.map(|mut object| std::mem::take(object.meta_mut())))
         });
         self.owned.push(changes.boxed());
-    }
-
-    /// Adds a store to the cache. The returned stream yields each event once the store has it.
-    fn fill<K: Namespaced + Send + Sync>(
-        &self,
-        cache: &mut Cache<K>,
-        events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
-    ) -> (
-        Store<K>,
-        BoxStream<'static, watcher::Result<watcher::Event<K>>>,
-    ) {
-        let (reader, writer) = store();
-        cache.add(self.namespace.clone(), reader.clone());
-        let events = events.default_backoff().reflect(writer);
-        let progress = self.progress.register(&self.namespace);
-        (reader, events.inspect(progress).boxed())
     }
 
     fn api<K: Namespaced>(&self) -> Api<K> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
-use kube::Resource;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::Decision;
 use rivven_fsm::cluster::Presence;
 use serde_json::Value;
@@ -32,8 +32,8 @@ pub(crate) fn pods_of_jobs(
     namespace: &str,
     jobs: &BTreeSet<&str>,
 ) -> Vec<Arc<Pod>> {
-    let is_theirs = |pod: &Pod| jobs.iter().any(|job| is_controlled(pod.meta(), job));
-    let mut pods = caches.pods.select(namespace, is_theirs);
+    let is_theirs = |pod: &ObjectMeta| jobs.iter().any(|job| is_controlled(pod, job));
+    let mut pods = caches.pods.select_by_metadata(namespace, is_theirs);
     pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(pod::time));
     pods
 }

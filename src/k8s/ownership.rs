@@ -14,6 +14,11 @@ pub(crate) fn is_controlled(meta: &ObjectMeta, uid: &str) -> bool {
     owners.any(|owner| owner.controller == Some(true) && owner.uid == uid)
 }
 
+pub(crate) fn has_label(meta: &ObjectMeta, key: &str, value: &str) -> bool {
+    let found = meta.labels.as_ref().and_then(|labels| labels.get(key));
+    found.is_some_and(|found| found == value)
+}
+
 /// Like [`presence()`], but a mutation that the API server applies to every write is not drift.
 pub(crate) fn compare_object(
     memory: &Memory,

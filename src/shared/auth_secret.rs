@@ -12,7 +12,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::ownership;
 use crate::k8s::read::Reader;
-use crate::k8s::read_cache::{ReadCache, memory_of};
+use crate::k8s::read_cache::ReadCache;
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
@@ -27,11 +27,17 @@ pub(crate) struct AuthKeys {
     pub(crate) token: Token,
     /// The operator's login when all brokers last had the same users.
     pub(crate) login: Option<Login>,
-    /// The live Secret. It is shared, because thousands of topics may need the token.
-    pub(crate) live: Arc<Value>,
+    /// The live Secret as JSON text, which takes far less memory. It is shared, because
+    /// thousands of topics may need the token.
+    live: Arc<str>,
 }
 
 impl AuthKeys {
+    /// Returns the live Secret, or null if it was not read.
+    pub(crate) fn live(&self) -> Value {
+        serde_json::from_str(&self.live).unwrap_or_default()
+    }
+
     fn bytes(&self) -> usize {
         self.token.text().len() + self.login.as_ref().map_or(0, Login::bytes)
     }
@@ -98,7 +104,7 @@ pub(crate) fn cache_auth_secret(
     if let Some(metadata) = secret["metadata"].as_object_mut() {
         metadata.remove("managedFields");
     }
-    match (ownership(&secret, cluster.uid), keys(secret)) {
+    match (ownership(&secret, cluster.uid), keys(&secret)) {
         (Presence::Current, None) => {
             let why = format!(
                 "it has no usable key {}; delete it to have it recreated",
@@ -112,7 +118,7 @@ pub(crate) fn cache_auth_secret(
                 memory.update(cluster.uid, |state| state.auth = auth);
             }
             let key = cluster.cache_key(names::auth_secret(cluster.name));
-            cache.insert(key, keys.clone(), memory_of(&keys.live) + keys.bytes());
+            cache.insert(key, keys.clone(), keys.live.len() + keys.bytes());
             AuthSecret {
                 presence: Presence::Current,
                 keys: Some(keys),
@@ -148,7 +154,7 @@ pub(crate) fn forget_secrets(reader: &Reader, memory: &Memory, namespace: &str, 
     reader.cache.remove_shared(namespace);
 }
 
-fn keys(live: Value) -> Option<AuthKeys> {
+fn keys(live: &Value) -> Option<AuthKeys> {
     let secret: Secret = serde_json::from_value(live.clone()).ok()?;
     let text = |key| credentials::text(&secret, key);
     let login = text(names::USERNAME_KEY)
@@ -157,7 +163,7 @@ fn keys(live: Value) -> Option<AuthKeys> {
     Some(AuthKeys {
         token: Token::new(&text(names::TOKEN_KEY)?)?,
         login,
-        live: Arc::new(live),
+        live: live.to_string().into(),
     })
 }
 

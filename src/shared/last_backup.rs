@@ -12,6 +12,7 @@ use super::archive_job::archive_id;
 use crate::api::RivvenBackup;
 use crate::k8s::caches::Caches;
 use crate::k8s::jobs::{Attempt, outcome};
+use crate::k8s::ownership::has_label;
 use crate::k8s::pod;
 use crate::names;
 
@@ -133,14 +134,12 @@ pub(crate) fn point_time(point: &str) -> Option<DateTime<Utc>> {
 
 /// Returns the pods of a continuous backup that have not ended.
 pub(crate) fn follower_pods(caches: &Caches, namespace: &str, backup: &str) -> Vec<Arc<Pod>> {
-    caches.pods.select(namespace, |pod| {
-        pod.labels()
-            .get(names::BACKUP)
-            .is_some_and(|name| name == backup)
-            && pod
-                .owner_references()
-                .iter()
-                .all(|owner| owner.kind != "Job")
-            && matches!(outcome(pod), Attempt::Running)
-    })
+    let mut pods = caches
+        .pods
+        .select_by_metadata(namespace, |pod| has_label(pod, names::BACKUP, backup));
+    pods.retain(|pod| {
+        let mut owners = pod.owner_references().iter();
+        owners.all(|owner| owner.kind != "Job") && matches!(outcome(pod), Attempt::Running)
+    });
+    pods
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::cluster as fsm;
 
@@ -11,6 +12,7 @@ use super::stored::Stored;
 use crate::broker::{BrokerAddress, Freshness, Inquiry, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::has_label;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::{Observer, Settings};
@@ -94,17 +96,9 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
 
 /// Returns every broker that should exist, or that has a pod or a claim.
 fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
-    let belongs = |labels: &BTreeMap<String, String>| {
-        labels
-            .get(names::CLUSTER)
-            .is_some_and(|of| of == cluster.name)
-    };
-    let pods = caches
-        .pods
-        .select(cluster.namespace, |pod| belongs(pod.labels()));
-    let claims = caches
-        .claims
-        .select(cluster.namespace, |claim| belongs(claim.labels()));
+    let belongs = |meta: &ObjectMeta| has_label(meta, names::CLUSTER, cluster.name);
+    let pods = caches.pods.select_by_metadata(cluster.namespace, belongs);
+    let claims = caches.claims.select_by_metadata(cluster.namespace, belongs);
     let mut ordinals: BTreeSet<u32> = (0..replicas).collect();
     ordinals.extend(
         pods.iter()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::ResourceExt;
 use rivven_fsm::cluster::{External, Object, Presence};
 use serde_json::Value;
@@ -40,13 +40,13 @@ pub(super) fn surplus_external_objects(
     desired: &BTreeMap<Object, Value>,
     stays: impl Fn(u32) -> bool,
 ) -> BTreeMap<Object, Value> {
-    let ordinal = |service: &Service| names::external_ordinal(cluster.name, &service.name_any());
+    let ordinal = |meta: &ObjectMeta| names::external_ordinal(cluster.name, meta.name.as_ref()?);
     let services = caches
         .services
-        .select(cluster.namespace, |service| ordinal(service).is_some());
+        .select_by_metadata(cluster.namespace, |service| ordinal(service).is_some());
     let ordinals = services
         .iter()
-        .filter_map(|service| ordinal(service))
+        .filter_map(|service| ordinal(&service.metadata))
         .filter(|ordinal| !stays(*ordinal));
     let mut surplus = BTreeMap::new();
     for object in ordinals

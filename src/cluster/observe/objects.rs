@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::Value;
@@ -19,7 +18,7 @@ use super::stored::Stored;
 use crate::broker::{Login, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{compare_object, uid_of};
+use crate::k8s::ownership::{compare_object, has_label, uid_of};
 use crate::k8s::read::Reader;
 use crate::memory::Memory;
 use crate::names;
@@ -118,7 +117,7 @@ fn compare_secret(
         .get(&Object::AuthSecret)
         .unwrap_or(&Value::Null);
     let is_drifted = |keys: &AuthKeys| {
-        compare_object(memory, rendered, Some(&keys.live), stored.key.uid) == Presence::Drifted
+        compare_object(memory, rendered, Some(&keys.live()), stored.key.uid) == Presence::Drifted
     };
     let exists = secret.presence == Presence::Current;
     let presence = match secret.keys {
@@ -127,9 +126,7 @@ fn compare_secret(
             reader
                 .cache
                 .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
-            compared
-                .live
-                .insert(Object::AuthSecret, keys.live.as_ref().clone());
+            compared.live.insert(Object::AuthSecret, keys.live());
             Presence::Stale
         }
         _ => secret.presence,
@@ -215,16 +212,12 @@ pub(super) fn login_to_keep(
         None => None,
     };
     let hash = users.map(|users| &users.hash);
-    let has_other_users = |pod: &Pod| {
-        pod.labels()
-            .get(names::CLUSTER)
-            .is_some_and(|of| of == cluster.name)
-            && pod.annotations().get(names::USERS) != hash
-    };
-    if caches
-        .pods
-        .select(cluster.namespace, has_other_users)
-        .is_empty()
+    let pods = caches.pods.select_by_metadata(cluster.namespace, |pod| {
+        has_label(pod, names::CLUSTER, cluster.name)
+    });
+    if pods
+        .iter()
+        .all(|pod| pod.annotations().get(names::USERS) == hash)
     {
         users.map(|users| users.login.clone())
     } else {

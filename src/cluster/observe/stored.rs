@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
@@ -18,7 +19,7 @@ use crate::cluster::{moves, render};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{has_finalizer, is_foreign};
+use crate::k8s::ownership::{has_finalizer, has_label, is_foreign};
 use crate::k8s::pod;
 use crate::k8s::read::Reader;
 use crate::k8s::status::CommonStatus;
@@ -178,16 +179,19 @@ fn keeps_storage_class(caches: &Caches, cluster: &RivvenCluster, set: Option<&Va
             set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].is_null()
         });
     }
-    let claims = caches.claims.select(key.namespace, |claim| {
-        claim
-            .labels()
-            .get(names::CLUSTER_UID)
-            .is_some_and(|uid| uid == key.uid)
-    });
+    let claims = own_claims(caches, key);
     let mut classes = claims
         .iter()
         .map(|claim| claim.spec.as_ref()?.storage_class_name.as_ref());
     !claims.is_empty() && classes.all(|class| class == Some(requested))
+}
+
+fn own_claims(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<Arc<PersistentVolumeClaim>> {
+    caches
+        .claims
+        .select_by_metadata(cluster.namespace, |claim| {
+            has_label(claim, names::CLUSTER_UID, cluster.uid)
+        })
 }
 
 /// The StatefulSet controller creates a claim and its first pod together. A new claim may be bound
@@ -248,9 +252,7 @@ fn history_from_config_map(
     map: Option<&Value>,
     rebuild: Stage,
 ) -> History {
-    let claims = caches
-        .claims
-        .select(key.namespace, |claim| pod::claim(claim, key.uid).ours);
+    let claims = own_claims(caches, key);
     match map.filter(|map| !is_foreign(map, key.uid)) {
         Some(map) if !claims.is_empty() || rebuild != Stage::Off => History::of(map),
         _ => History::default(),

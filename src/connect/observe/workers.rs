@@ -7,6 +7,7 @@ use futures::future::join_all;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::connect::{self as fsm, Connector, Runs};
@@ -23,7 +24,7 @@ use crate::k8s::caches::lean::Lean;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::why_no_pod_of_job;
 use crate::k8s::key::{Namespaced, ObjectKey};
-use crate::k8s::ownership::is_controlled;
+use crate::k8s::ownership::{has_label, is_controlled};
 use crate::k8s::pod;
 use crate::k8s::read::Reader;
 use crate::names;
@@ -48,10 +49,6 @@ struct Deployed {
     source: Option<String>,
     /// Only a Job can succeed.
     succeeded: bool,
-}
-
-fn belongs_to<K: Resource>(object: &K, connect: &str) -> bool {
-    object.labels().get(names::CONNECT).map(String::as_str) == Some(connect)
 }
 
 fn index<K: Resource>(object: &K) -> Option<u32> {
@@ -148,17 +145,12 @@ impl Existing {
 
 pub(super) fn cached_workers(caches: &Caches, connect: ObjectKey<'_>) -> Existing {
     let namespace = connect.namespace;
+    let belongs = |meta: &ObjectMeta| has_label(meta, names::CONNECT, connect.name);
     Existing::of(
         connect.uid,
-        caches
-            .deployments
-            .select(namespace, |found| belongs_to(found, connect.name)),
-        caches
-            .jobs
-            .select(namespace, |found| belongs_to(found, connect.name)),
-        caches
-            .pods
-            .select(namespace, |found| belongs_to(found, connect.name)),
+        caches.deployments.select_by_metadata(namespace, belongs),
+        caches.jobs.select_by_metadata(namespace, belongs),
+        caches.pods.select_by_metadata(namespace, belongs),
     )
 }
 

@@ -126,8 +126,20 @@ fn controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
     owners.find(|owner| owner.controller == Some(true))
 }
 
+/// Returns only the metadata that identifies the object and its version.
+pub(crate) fn name_and_version(meta: &ObjectMeta) -> ObjectMeta {
+    ObjectMeta {
+        name: meta.name.clone(),
+        namespace: meta.namespace.clone(),
+        uid: meta.uid.clone(),
+        resource_version: meta.resource_version.clone(),
+        generation: meta.generation,
+        ..ObjectMeta::default()
+    }
+}
+
 /// Returns only the metadata that identifies the object and its owner.
-fn outline(meta: &ObjectMeta) -> ObjectMeta {
+pub(crate) fn outline(meta: &ObjectMeta) -> ObjectMeta {
     let cut = |text: &str| text.chars().take(MAX_NAME).collect::<String>();
     let owner = controller(meta).map(|owner| OwnerReference {
         api_version: cut(&owner.api_version),
@@ -140,16 +152,11 @@ fn outline(meta: &ObjectMeta) -> ObjectMeta {
     let labels = meta.labels.iter().flatten();
     let labels = labels.filter(|(key, _)| LABELS.contains(&key.as_str()));
     ObjectMeta {
-        name: meta.name.clone(),
-        namespace: meta.namespace.clone(),
-        uid: meta.uid.clone(),
-        resource_version: meta.resource_version.clone(),
-        generation: meta.generation,
         creation_timestamp: meta.creation_timestamp.clone(),
         deletion_timestamp: meta.deletion_timestamp.clone(),
         labels: Some(labels.map(|(k, v)| (k.clone(), v.clone())).collect()),
         owner_references: owner.map(|owner| vec![owner]),
-        ..ObjectMeta::default()
+        ..name_and_version(meta)
     }
 }
 

@@ -1,14 +1,13 @@
 //! The watch caches, one per kind and watched namespace. Readers only: the controllers drive the
 //! watches that fill them.
 
+mod cache;
 pub(crate) mod lean;
 pub(crate) mod packed;
 pub(crate) mod progress;
 pub mod shallow;
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
-use std::hash::Hash;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
@@ -17,92 +16,16 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service}
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use kube::core::DeserializeGuard;
-use kube::runtime::reflector::{ObjectRef, Store};
-use kube::{Resource, ResourceExt};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use self::cache::AnyCache;
+pub use self::cache::Cache;
 use self::packed::Packed;
 use self::progress::Progress;
-use super::key::Namespaced;
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
-
-/// The cache of one kind over all watched namespaces.
-#[derive(Clone)]
-pub struct Cache<K>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
-    scopes: Vec<Scope<K>>,
-}
-
-#[derive(Clone)]
-struct Scope<K: Resource<DynamicType = ()> + Clone + 'static> {
-    /// `None`: every namespace.
-    namespace: Option<String>,
-    store: Store<K>,
-}
-
-impl<K> Default for Cache<K>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
-    fn default() -> Self {
-        Self { scopes: Vec::new() }
-    }
-}
-
-impl<K> Cache<K>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + 'static,
-    <K as Resource>::DynamicType: Eq + Hash + Clone,
-{
-    /// Adds the store of one watch.
-    pub fn add(&mut self, namespace: Option<String>, store: Store<K>) {
-        self.scopes.push(Scope { namespace, store });
-    }
-
-    /// Returns an object by name.
-    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
-        self.in_namespace(namespace)
-            .find_map(|scope| scope.store.get(&ObjectRef::new(name).within(namespace)))
-    }
-
-    /// Returns the objects of a namespace that match `filter`.
-    pub fn select(&self, namespace: &str, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
-        self.in_namespace(namespace)
-            .flat_map(|scope| {
-                scope.store.state_filter(|object| {
-                    object.meta().namespace.as_deref() == Some(namespace) && filter(object)
-                })
-            })
-            .collect()
-    }
-
-    /// Returns the objects of all watched namespaces that match `filter`, by a full scan.
-    pub fn select_all(&self, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
-        self.scopes
-            .iter()
-            .flat_map(|scope| scope.store.state_filter(&filter))
-            .collect()
-    }
-
-    fn uids(&self) -> Vec<String> {
-        let all = self.select_all(|_| true);
-        all.iter().filter_map(|object| object.uid()).collect()
-    }
-
-    fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Scope<K>> {
-        self.scopes.iter().filter(move |scope| {
-            scope
-                .namespace
-                .as_deref()
-                .is_none_or(|only| only == namespace)
-        })
-    }
-}
 
 /// An index of `RivvenTopic` objects by cluster and topic, which avoids scanning thousands. Callers
 /// check the objects themselves, so a stale entry is harmless.
@@ -246,20 +169,5 @@ impl Caches {
         self.progress
             .wait(object.namespace.as_deref().unwrap_or_default())
             .await;
-    }
-}
-
-trait AnyCache {
-    fn json(&self, namespace: &str, name: &str) -> Option<Value>;
-    fn version(&self, namespace: &str, name: &str) -> Option<u64>;
-}
-
-impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
-    fn json(&self, namespace: &str, name: &str) -> Option<Value> {
-        Some(json!(*self.get(namespace, name)?))
-    }
-
-    fn version(&self, namespace: &str, name: &str) -> Option<u64> {
-        self.get(namespace, name)?.resource_version()?.parse().ok()
     }
 }

@@ -1,16 +1,18 @@
 //! Compresses cached objects, with a similar object as the dictionary. There may be thousands of
-//! similar topics, and each takes more than 4 KiB when parsed.
+//! similar ones, and when parsed, a topic takes more than 4 KiB and a StatefulSet about 30 KiB.
 
+use std::any::type_name;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use super::shallow::Shallow;
@@ -19,9 +21,9 @@ use crate::api::RivvenTopic;
 /// A compressed object in a watch cache.
 #[derive(Clone, Debug)]
 pub struct Packed<K> {
-    /// Only name, namespace, uid, resource version and generation.
+    /// Name, namespace, uid, resource version and generation, and what the kind is selected by.
     meta: ObjectMeta,
-    /// The rest of the object as compressed JSON.
+    /// The object as compressed JSON. A topic lacks the fields that `meta` has.
     compressed: Box<[u8]>,
     dictionary: Arc<[u8]>,
     /// The reason why the object was truncated.
@@ -29,18 +31,36 @@ pub struct Packed<K> {
     kind: PhantomData<fn() -> K>,
 }
 
-/// The current dictionary: the last text that compressed badly with the one before.
-static LAST: LazyLock<Mutex<Arc<[u8]>>> = LazyLock::new(Mutex::default);
+/// The current dictionary of each kind: the last text that compressed badly with the one before.
+static DICTIONARIES: Mutex<BTreeMap<&str, Arc<[u8]>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the compressed `text` and its dictionary.
-fn pack(text: &str) -> (Box<[u8]>, Arc<[u8]>) {
-    let mut last = LAST.lock();
-    let mut compressed = compress_prepend_size_with_dict(text.as_bytes(), &last);
+fn pack(kind: &'static str, text: &str) -> (Box<[u8]>, Arc<[u8]>) {
+    let mut dictionaries = DICTIONARIES.lock();
+    let last = dictionaries.entry(kind).or_default();
+    let mut compressed = compress_prepend_size_with_dict(text.as_bytes(), last);
     if compressed.len() > text.len() / 4 {
         *last = text.as_bytes().into();
-        compressed = compress_prepend_size_with_dict(text.as_bytes(), &last);
+        compressed = compress_prepend_size_with_dict(text.as_bytes(), last);
     }
-    (compressed.into_boxed_slice(), Arc::clone(&last))
+    // A copy, because the allocator may keep a shrunk buffer at its old size.
+    (compressed.as_slice().into(), Arc::clone(last))
+}
+
+impl<K: Serialize> Packed<K> {
+    /// Compresses an object. `meta` stays readable without unpacking it.
+    #[allow(clippy::expect_used, reason = "the object was parsed from JSON")]
+    pub(crate) fn of(object: &K, meta: ObjectMeta) -> Self {
+        let text = serde_json::to_string(object).expect("a Kubernetes object is JSON");
+        let (compressed, dictionary) = pack(type_name::<K>(), &text);
+        Self {
+            meta,
+            compressed,
+            dictionary,
+            error: None,
+            kind: PhantomData,
+        }
+    }
 }
 
 impl<K> Packed<K>
@@ -87,6 +107,14 @@ impl Packed<RivvenTopic> {
 }
 
 impl<K> Packed<K> {
+    /// Returns an object that [`Self::of`] has compressed, typed or as a `Value`. A panic fails one
+    /// reconcile, whereas `None` would report an existing object as deleted.
+    #[allow(clippy::expect_used, reason = "this process wrote the text")]
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> T {
+        let text = self.text().expect("a cached object decompresses");
+        serde_json::from_slice(&text).expect("a cached object parses")
+    }
+
     fn text(&self) -> Result<Vec<u8>, String> {
         decompress_size_prepended_with_dict(&self.compressed, &self.dictionary)
             .map_err(|error| error.to_string())
@@ -115,7 +143,7 @@ impl<K> From<Shallow> for Packed<K> {
             (meta.name, meta.namespace, meta.uid) = (take("name"), take("namespace"), take("uid"));
             meta.resource_version = take("resourceVersion");
         }
-        let (compressed, dictionary) = pack(&object.to_string());
+        let (compressed, dictionary) = pack(type_name::<K>(), &object.to_string());
         Self {
             meta,
             compressed,
@@ -208,6 +236,16 @@ mod tests {
         };
         size(0);
         assert!((1000..2000).all(|nth| size(nth) < 64), "{}", size(1000));
+    }
+
+    #[test]
+    fn kinds_that_alternate_keep_their_dictionaries() {
+        let texts =
+            [0..200, 500..700].map(|numbers| json!(numbers.collect::<Vec<_>>()).to_string());
+        let dictionaries = || [pack("one", &texts[0]).1, pack("other", &texts[1]).1];
+        for (first, second) in dictionaries().iter().zip(&dictionaries()) {
+            assert!(Arc::ptr_eq(first, second));
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! become Ready at once, and an Event for each would be a write that nobody reads.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -20,11 +21,14 @@ pub(super) struct Similar {
     pub(super) burst: u32,
 }
 
-/// The message of an Event, and the uid of its object.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Text {
-    pub(super) of: String,
-    pub(super) note: String,
+/// A hash of an Event's message and of its object's uid. Tens of thousands may be kept at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Text(u64);
+
+impl Text {
+    pub(super) fn new(uid: &str, note: &str) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::new().hash_one((uid, note)))
+    }
 }
 
 /// The name and count of an Event that was written individually.
@@ -71,7 +75,7 @@ pub(super) struct EventCorrelator(HashMap<Similar, Counted>);
 
 impl EventCorrelator {
     /// Counts one more Event.
-    pub(super) fn add(&mut self, similar: &Similar, text: &Text, now: Instant) -> Written {
+    pub(super) fn add(&mut self, similar: &Similar, text: Text, now: Instant) -> Written {
         if self
             .0
             .get(similar)
@@ -95,7 +99,7 @@ impl EventCorrelator {
         let Some(counted) = self.0.get_mut(similar) else {
             return Written::New;
         };
-        if let Some(recorded) = counted.recorded.get_mut(text) {
+        if let Some(recorded) = counted.recorded.get_mut(&text) {
             recorded.count += 1;
             return Written::Repeat(recorded.clone());
         }
@@ -122,9 +126,9 @@ impl EventCorrelator {
     }
 
     /// Forgets the Event of this text, which may have been deleted.
-    pub(super) fn lost(&mut self, similar: &Similar, text: &Text) {
+    pub(super) fn lost(&mut self, similar: &Similar, text: Text) {
         if let Some(counted) = self.0.get_mut(similar) {
-            counted.recorded.remove(text);
+            counted.recorded.remove(&text);
         }
     }
 
@@ -165,16 +169,13 @@ mod tests {
     }
 
     fn text(of: u32) -> Text {
-        Text {
-            of: of.to_string(),
-            note: "Provisioning -> Ready".to_owned(),
-        }
+        Text::new(&of.to_string(), "Provisioning -> Ready")
     }
 
     #[test]
     fn events_beyond_the_burst_are_aggregated() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
-        let mut add = |group: &str, of: u32| correlator.add(&similar(group), &text(of), now);
+        let mut add = |group: &str, of: u32| correlator.add(&similar(group), text(of), now);
         for of in 0..BURST {
             assert_eq!(add("x", of), Written::New);
         }
@@ -193,7 +194,7 @@ mod tests {
             })
         );
         correlator.written(&similar("x"), "x.1".to_owned());
-        let next = correlator.add(&similar("x"), &text(BURST + 2), now);
+        let next = correlator.add(&similar("x"), text(BURST + 2), now);
         assert_eq!(
             next,
             Written::Flush,
@@ -212,36 +213,33 @@ mod tests {
     fn identical_events_are_deduplicated() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
         let (similar, first) = (similar("x"), text(0));
-        let other = Text {
-            note: "another cause".to_owned(),
-            ..first.clone()
-        };
-        assert_eq!(correlator.add(&similar, &first, now), Written::New);
+        let other = Text::new("0", "another cause");
+        assert_eq!(correlator.add(&similar, first, now), Written::New);
         assert_eq!(
-            correlator.add(&similar, &first, now),
+            correlator.add(&similar, first, now),
             Written::New,
             "it could not be written"
         );
-        correlator.recorded(&similar, first.clone(), "x.1".to_owned());
+        correlator.recorded(&similar, first, "x.1".to_owned());
         for count in 2..2 * BURST {
             let again = Written::Repeat(Recorded {
                 event: "x.1".to_owned(),
                 count,
             });
-            assert_eq!(correlator.add(&similar, &first, now), again);
+            assert_eq!(correlator.add(&similar, first, now), again);
         }
-        assert_eq!(correlator.add(&similar, &other, now), Written::New);
-        correlator.lost(&similar, &first);
-        assert_eq!(correlator.add(&similar, &first, now), Written::New);
+        assert_eq!(correlator.add(&similar, other, now), Written::New);
+        correlator.lost(&similar, first);
+        assert_eq!(correlator.add(&similar, first, now), Written::New);
     }
 
     #[test]
     fn counts_reset_after_flush_and_window() {
         let (mut correlator, now) = (EventCorrelator::default(), Instant::now());
         for of in 0..=BURST {
-            correlator.add(&similar("x"), &text(of), now);
+            correlator.add(&similar("x"), text(of), now);
         }
-        let mut later = |of: u32| correlator.add(&similar("x"), &text(of), now + WINDOW);
+        let mut later = |of: u32| correlator.add(&similar("x"), text(of), now + WINDOW);
         assert_eq!(
             later(BURST + 1),
             Written::Pending,
@@ -252,7 +250,7 @@ mod tests {
             Some(BURST + 2)
         );
         assert_eq!(
-            correlator.add(&similar("x"), &text(0), now + WINDOW),
+            correlator.add(&similar("x"), text(0), now + WINDOW),
             Written::New
         );
         assert_eq!(correlator.0.len(), 1);

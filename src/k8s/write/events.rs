@@ -114,11 +114,8 @@ impl Executor {
                 OBJECT_BURST
             },
         };
-        let text = Text {
-            of: uid(&about),
-            note: event.note.clone().unwrap_or_default(),
-        };
-        let written = self.correlator.lock().add(&similar, &text, Instant::now());
+        let text = Text::new(&uid(&about), event.note.as_deref().unwrap_or_default());
+        let written = self.correlator.lock().add(&similar, text, Instant::now());
         let recorded = match written {
             Written::Pending => return,
             Written::Flush => {
@@ -134,7 +131,7 @@ impl Executor {
         match recorded {
             Ok(event) => self.correlator.lock().recorded(&similar, text, event),
             Err(error) => {
-                self.correlator.lock().lost(&similar, &text);
+                self.correlator.lock().lost(&similar, text);
                 log_failure(&error, &similar.reason);
             }
         }

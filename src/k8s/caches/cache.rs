@@ -1,0 +1,219 @@
+//! The cache of one kind, whose objects are kept parsed or compressed.
+
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::packed::Packed;
+use crate::k8s::key::Namespaced;
+
+/// The cache of one kind over all watched namespaces.
+#[derive(Clone)]
+pub struct Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    scopes: Vec<Scope<K>>,
+}
+
+#[derive(Clone)]
+struct Scope<K: Resource<DynamicType = ()> + Clone + 'static> {
+    /// `None`: every namespace.
+    namespace: Option<String>,
+    objects: Objects<K>,
+}
+
+#[derive(Clone)]
+enum Objects<K: Resource<DynamicType = ()> + Clone + 'static> {
+    Parsed(Store<K>),
+    /// The function is [`Packed::parse`], whose bound the methods of [`Cache`] do not have.
+    Packed(Store<Packed<K>>, fn(&Packed<K>) -> K),
+}
+
+impl<K> Default for Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    fn default() -> Self {
+        Self { scopes: Vec::new() }
+    }
+}
+
+impl<K> Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + 'static,
+    <K as Resource>::DynamicType: Eq + Hash + Clone,
+{
+    /// Adds the store of one watch.
+    pub fn add(&mut self, namespace: Option<String>, store: Store<K>) {
+        let objects = Objects::Parsed(store);
+        self.scopes.push(Scope { namespace, objects });
+    }
+
+    /// Adds the store of a watch that compresses its objects.
+    pub(crate) fn add_packed(&mut self, namespace: Option<String>, store: Store<Packed<K>>)
+    where
+        K: DeserializeOwned,
+    {
+        let objects = Objects::Packed(store, Packed::parse);
+        self.scopes.push(Scope { namespace, objects });
+    }
+
+    /// Returns an object by name.
+    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+        self.in_namespace(namespace)
+            .find_map(|objects| match objects {
+                Objects::Parsed(store) => get(store, namespace, name),
+                Objects::Packed(store, parse) => {
+                    get(store, namespace, name).map(|object| Arc::new(parse(&object)))
+                }
+            })
+    }
+
+    /// Returns the objects of a namespace that match `filter`. It unpacks all that are compressed.
+    pub fn select(&self, namespace: &str, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        let mut found = self.select_by_metadata(namespace, |_| true);
+        found.retain(|object| filter(object));
+        found
+    }
+
+    /// Like [`Self::select`], but unpacks only the objects that match. Of a compressed object,
+    /// `filter` sees the name, and of a pod or claim also the operator's labels and the owner.
+    pub(crate) fn select_by_metadata(
+        &self,
+        namespace: &str,
+        filter: impl Fn(&ObjectMeta) -> bool,
+    ) -> Vec<Arc<K>> {
+        let filter =
+            |meta: &ObjectMeta| meta.namespace.as_deref() == Some(namespace) && filter(meta);
+        self.in_namespace(namespace)
+            .flat_map(|objects| objects.select(&filter))
+            .collect()
+    }
+
+    /// Returns the objects of all watched namespaces that match `filter`, by a full scan.
+    pub fn select_all(&self, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        self.scopes
+            .iter()
+            .flat_map(|scope| scope.objects.select(&|_| true))
+            .filter(|object| filter(object))
+            .collect()
+    }
+
+    pub(super) fn uids(&self) -> Vec<String> {
+        let all = self.select_all(|_| true);
+        all.iter().filter_map(|object| object.uid()).collect()
+    }
+
+    fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Objects<K>> {
+        let covers = move |scope: &&Scope<K>| {
+            let only = scope.namespace.as_deref();
+            only.is_none_or(|only| only == namespace)
+        };
+        let scopes = self.scopes.iter().filter(covers);
+        scopes.map(|scope| &scope.objects)
+    }
+}
+
+impl<K: Resource<DynamicType = ()> + Clone + 'static> Objects<K> {
+    fn select(&self, filter: &dyn Fn(&ObjectMeta) -> bool) -> Vec<Arc<K>> {
+        match self {
+            Self::Parsed(store) => store.state_filter(|object| filter(object.meta())),
+            Self::Packed(store, parse) => {
+                let found = store.state_filter(|object| filter(object.meta()));
+                found.iter().map(|object| Arc::new(parse(object))).collect()
+            }
+        }
+    }
+}
+
+fn get<K>(store: &Store<K>, namespace: &str, name: &str) -> Option<Arc<K>>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    store.get(&ObjectRef::new(name).within(namespace))
+}
+
+/// The cache of any kind that the operator creates.
+pub(super) trait AnyCache {
+    fn json(&self, namespace: &str, name: &str) -> Option<Value>;
+    fn version(&self, namespace: &str, name: &str) -> Option<u64>;
+}
+
+impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
+    fn json(&self, namespace: &str, name: &str) -> Option<Value> {
+        self.in_namespace(namespace)
+            .find_map(|objects| match objects {
+                Objects::Parsed(store) => Some(json!(*get(store, namespace, name)?)),
+                Objects::Packed(store, _) => Some(get(store, namespace, name)?.parse()),
+            })
+    }
+
+    fn version(&self, namespace: &str, name: &str) -> Option<u64> {
+        let version = self
+            .in_namespace(namespace)
+            .find_map(|objects| match objects {
+                Objects::Parsed(store) => get(store, namespace, name)?.resource_version(),
+                Objects::Packed(store, _) => get(store, namespace, name)?.resource_version(),
+            });
+        version?.parse().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use k8s_openapi::api::core::v1::Pod;
+    use kube::runtime::reflector::store;
+    use kube::runtime::watcher::Event;
+
+    use super::*;
+    use crate::k8s::caches::lean::outline;
+    use crate::k8s::ownership::has_label;
+    use crate::names;
+
+    fn pod(namespace: &str, cluster: &str) -> Pod {
+        serde_json::from_value(json!({
+            "metadata": {
+                "namespace": namespace, "name": cluster, "resourceVersion": "7",
+                "creationTimestamp": "2026-01-02T03:04:05Z",
+                "labels": { names::CLUSTER: cluster }, "annotations": { names::USERS: "hash" },
+            },
+            "status": { "podIP": "10.0.0.1" },
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn a_compressed_cache_answers_like_a_parsed_one() {
+        let ((plain, mut plain_writer), (packed, mut packed_writer)) = (store(), store());
+        for pod in [pod("n", "x"), pod("n", "y"), pod("other", "x")] {
+            let compressed = Packed::of(&pod, outline(&pod.metadata));
+            packed_writer.apply_watcher_event(&Event::Apply(compressed));
+            plain_writer.apply_watcher_event(&Event::Apply(pod));
+        }
+        let mut caches = [Cache::default(), Cache::default()];
+        caches[0].add(None, plain);
+        caches[1].add_packed(None, packed);
+
+        let only = [Arc::new(pod("n", "x"))];
+        for cache in caches {
+            assert_eq!(cache.get("n", "x").as_slice(), only);
+            assert_eq!(cache.get("n", "z"), None);
+            assert_eq!(cache.json("n", "x"), Some(json!(pod("n", "x"))));
+            assert_eq!(cache.version("n", "x"), Some(7));
+            let is_x = |meta: &ObjectMeta| has_label(meta, names::CLUSTER, "x");
+            assert_eq!(cache.select_by_metadata("n", is_x), only);
+            assert_eq!(cache.select("n", |pod| pod.status.is_some()).len(), 2);
+            assert_eq!(cache.select_all(|pod| is_x(&pod.metadata)).len(), 2);
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! Scheduler and kubelet: pods go from Pending to Ready, or wherever their behaviour leads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chrono::{DateTime, Duration, Utc};
@@ -62,7 +63,11 @@ fn pods(store: &Store) -> Vec<(Key, Arc<Value>)> {
 /// Gives pods a node, once their claims are bound: the node with the fewest pods, the first of
 /// equals.
 pub(crate) fn schedule(store: &mut Store, nodes: &Nodes) {
-    for (key, pod) in pods(store) {
+    let (pods, mut load) = (pods(store), BTreeMap::<String, usize>::new());
+    for (_, pod) in &pods {
+        *load.entry(text(pod, "/spec/nodeName").into()).or_default() += 1;
+    }
+    for (key, pod) in pods {
         if !text(&pod, "/spec/nodeName").is_empty() || deleting(&pod) {
             continue;
         }
@@ -70,17 +75,11 @@ pub(crate) fn schedule(store: &mut Store, nodes: &Nodes) {
             let claim = store.get(&Key::core("persistentvolumeclaims", &key.namespace, claim));
             claim.is_none_or(|c| text(c, "/status/phase") != "Bound" || deleting(c))
         });
-        let load = |node: &str| {
-            store
-                .list("", "pods", None)
-                .filter(|(_, p)| text(p, "/spec/nodeName") == node)
-                .count()
-        };
         let open = store
             .list("", "nodes", None)
             .filter(|(k, n)| n["spec"]["unschedulable"] != true && up(store, &k.name));
         let node = open
-            .min_by_key(|(k, _)| load(&k.name))
+            .min_by_key(|(k, _)| load.get(&k.name).copied().unwrap_or(0))
             .map(|(k, _)| k.name.clone());
         let refusal = match behaviour(nodes, &pod) {
             Behaviour::Unschedulable(why) => Some(why),
@@ -90,6 +89,9 @@ pub(crate) fn schedule(store: &mut Store, nodes: &Nodes) {
             }
             _ => None,
         };
+        if let (None, Some(node)) = (&refusal, &node) {
+            *load.entry(node.clone()).or_default() += 1;
+        }
         let now = store.timestamp();
         store.edit(&key, |p| {
             if let Some(why) = refusal {

@@ -98,5 +98,19 @@ pub(crate) fn test(cluster: Cluster) -> Result<()> {
         of("quickstart")?.contains("/orders") && of("other")?.is_empty(),
         "the field selector selects other objects"
     );
+    other_samples(cluster)
+}
+
+/// Runs the samples that released images can run and that no other test applies, each with what
+/// `deploy/samples/README.md` says it needs. There is no metrics-server, so nothing is scaled.
+fn other_samples(cluster: Cluster) -> Result<()> {
+    const COMMANDS: &str = "
+        helm upgrade rivven-operator charts/rivven-operator --namespace rivven-system --wait \
+          --reuse-values --set volumeFigures.enabled=true
+        kubectl apply -f tests/cluster/issuer.yaml
+        kubectl apply -f deploy/samples/autoscaled-connect.yaml -f deploy/samples/production.yaml
+        kubectl wait rivvenconnect/generated rivventopic/payments --for=condition=Ready --timeout=5m
+        kubectl wait hpa/generated --for=condition=AbleToScale --timeout=5m";
+    println!("{}", shell(cluster, COMMANDS)?);
     Ok(())
 }

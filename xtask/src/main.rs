@@ -80,6 +80,9 @@ enum Chore {
         #[arg(allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Replaces the Kubernetes of the tests. `measure` calls this between its runs.
+    #[command(hide = true)]
+    Renew,
     /// The custom resources and every sample on the oldest Kubernetes that they install on.
     Oldest,
     /// Starts a local Kubernetes with the images of the broker and of the operator.
@@ -133,6 +136,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::E2e { names, release } => test::end_to_end::run(&names, release),
         Chore::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Chore::Measure { args } => test::end_to_end::measure(&args),
+        Chore::Renew => test::end_to_end::renew(),
         Chore::Oldest => test::oldest(),
         Chore::Up { name } => {
             name.up_with_test_broker()?;

@@ -70,6 +70,12 @@ pub async fn ensure(values: &[&str]) -> Result<Operator> {
     Ok(operator)
 }
 
+/// Like [`ensure`] with the default values, for a Kubernetes that was replaced since the last call.
+pub async fn install_again() -> Result<Operator> {
+    *EVERYWHERE.lock().await = None;
+    ensure(&[]).await
+}
+
 /// The operator that looks after every namespace.
 pub fn everywhere(client: &Client) -> Operator {
     Operator {

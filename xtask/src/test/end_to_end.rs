@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use clap::ValueEnum;
 
 use super::tally::{Show, Tally, count, told};
 use crate::checkout::{self, Test};
 use crate::cluster::Cluster;
+use crate::kubernetes::Release;
 use crate::shell::{Run, program};
 use crate::{images, paths, tools};
 
@@ -208,16 +210,28 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
 
 /// Runs the measurements of `docs/performance.md` with the release build, on a new Kubernetes.
 pub(crate) fn measure(args: &[String]) -> Result<()> {
-    checkout::use_released()?;
     checkout::build(&["measure", "rivven-backup", "rivven-proxy", "volumes"])?;
-    CLUSTER.down()?;
-    CLUSTER.up()?;
+    renew()?;
+    let release = Release::selected().to_possible_value();
+    let release = release.context("the name of the Kubernetes release")?;
     let measure = program(checkout::path("measure"))
         .arg("--page")
         .arg(paths::root().join("docs/performance.md"))
+        .arg("--renew")
+        .arg(std::env::current_exe()?)
+        .arg("--renew=renew")
+        .arg(format!("--renew=--kubernetes={}", release.get_name()))
         .args(args);
-    let measured = with_cluster(measure)?.show();
+    // Not in the cluster's network, whose processes end when the cluster is replaced.
+    let measured = told_of_cluster(measure)?.show();
     measured.and(CLUSTER.down())
+}
+
+/// Replaces the Kubernetes of the tests with a new one that has the operator's release build.
+pub(crate) fn renew() -> Result<()> {
+    checkout::use_released()?;
+    CLUSTER.down()?;
+    CLUSTER.up()
 }
 
 /// A program in the cluster's network.

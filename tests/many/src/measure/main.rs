@@ -20,6 +20,7 @@ mod time;
 mod usage;
 mod watch;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -45,6 +46,9 @@ struct Cli {
     /// The numbers of clusters for `scale`.
     #[arg(long, value_delimiter = ',', default_value = "10,250,500,1000")]
     simulated: Vec<u32>,
+    /// One word of the command that replaces the Kubernetes after each run of `time`.
+    #[arg(long, hide = true)]
+    renew: Vec<OsString>,
     /// Runs one simulation. `scale` passes this in a new network namespace.
     #[arg(long, hide = true)]
     simulate: Option<u32>,
@@ -79,7 +83,7 @@ async fn main() -> Result<()> {
             Part::Requests => ("requests", Box::pin(requests::measure(cli.runs)).await?),
             Part::Time => (
                 "time",
-                Box::pin(time::measure(&cli.clusters, cli.runs)).await?,
+                Box::pin(time::measure(&cli.clusters, cli.runs, &cli.renew)).await?,
             ),
             Part::Scale => (
                 "scale",

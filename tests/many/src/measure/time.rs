@@ -1,11 +1,14 @@
 //! Creates many clusters at once on the local Kubernetes, with the operator and as bare objects.
 
+use std::ffi::OsString;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rivven_e2e::audit::Mark;
 use rivven_e2e::{Place, operator, variable};
+use rivven_operator::api::Phase;
+use tokio::process::Command;
 
 use crate::bare::{self, Objects};
 use crate::page::{self, Spread, number, row};
@@ -15,6 +18,7 @@ const MAX_RATIO: f64 = 1.05;
 /// As many as the operator reconciles at once in one namespace.
 const CONCURRENCY: usize = 16;
 
+#[derive(Debug)]
 struct Run {
     seconds: f64,
     api_server_seconds: f64,
@@ -64,7 +68,8 @@ const FIGURES: [Figure; 8] = [
     }),
 ];
 
-pub async fn measure(sizes: &[u32], pairs: u32) -> Result<String> {
+/// `renew` is the command that replaces the Kubernetes with a new one. It may be empty.
+pub async fn measure(sizes: &[u32], pairs: u32, renew: &[OsString]) -> Result<String> {
     operator::ensure(&[]).await?;
     let objects = Objects::copy().await?;
     let mut columns = Vec::new();
@@ -74,12 +79,12 @@ pub async fn measure(sizes: &[u32], pairs: u32) -> Result<String> {
             // The order alternates, because a run may leave the machine warmer or busier.
             let (operator, bare) = if nth % 2 == 0 {
                 (
-                    run(clusters, None).await?,
-                    run(clusters, Some(&objects)).await?,
+                    run(clusters, None, renew).await?,
+                    run(clusters, Some(&objects), renew).await?,
                 )
             } else {
-                let bare = run(clusters, Some(&objects)).await?;
-                (run(clusters, None).await?, bare)
+                let bare = run(clusters, Some(&objects), renew).await?;
+                (run(clusters, None, renew).await?, bare)
             };
             all.push(Pair { operator, bare });
         }
@@ -102,7 +107,7 @@ pub async fn measure(sizes: &[u32], pairs: u32) -> Result<String> {
 }
 
 /// Creates these `objects` for each cluster, or else a `RivvenCluster`.
-async fn run(clusters: u32, objects: Option<&Objects>) -> Result<Run> {
+async fn run(clusters: u32, objects: Option<&Objects>, renew: &[OsString]) -> Result<Run> {
     let (place, count) = (Place::alone("time").await?, usize::try_from(clusters)?);
     let pid_file = format!("{}/run/kube-apiserver.pid", variable("RIVVEN_STATE")?);
     let api_server = std::fs::read_to_string(pid_file)?.trim().parse()?;
@@ -136,13 +141,25 @@ async fn run(clusters: u32, objects: Option<&Objects>) -> Result<Run> {
         operator_requests: number(mark.requests(operator::USER)?.values().sum()) / number(count),
         operator_mib: usage::resident_mib(pid)?,
     };
-    let deleted = Instant::now();
-    watch::delete(&place).await?;
     let how = objects.map_or("with the operator", |_| "as bare objects");
-    println!(
-        "{clusters} clusters {how}: ready after {:.1} s, deleted after {:.1?}",
-        run.seconds,
-        deleted.elapsed()
-    );
+    println!("{clusters} clusters {how}: {run:.1?}");
+    Box::pin(clear(&place, renew)).await?;
     Ok(run)
+}
+
+/// Frees the machine for the next run. Deleting hundreds of clusters takes longer than creating
+/// them, so the Kubernetes is replaced if possible.
+async fn clear(place: &Place, renew: &[OsString]) -> Result<()> {
+    let Some((program, args)) = renew.split_first() else {
+        return watch::delete(place).await;
+    };
+    let output = Command::new(program).args(args).output().await?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "no new Kubernetes: {error}");
+    operator::install_again().await?;
+    // A new API server prepares the validation of a kind at its first use.
+    let first = Place::alone("first").await?;
+    first.cluster("first", bare::spec()).await?;
+    first.cluster_is("first", Phase::Ready).await?;
+    Ok(())
 }

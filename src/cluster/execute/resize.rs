@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
+use kube::core::Status;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
@@ -30,12 +31,7 @@ pub(super) async fn resize_pod(
         .patch_subresource("resize", pod, &PatchParams::default(), &patch)
         .await
     {
-        // Kubernetes before 1.33, or a change that it cannot make in place, such as of the QoS class.
-        // A quota would refuse a new pod too, so that is a failure and no reason to restart.
-        Err(kube::Error::Api(status))
-            if matches!(status.code, 404 | 422)
-                || (status.code == 403 && status.message.contains("pods/resize")) =>
-        {
+        Err(kube::Error::Api(status)) if needs_restart(&status) => {
             rejections::record_resize(&executor.memory, uid, sizes);
             Ok(format!(
                 "pod {pod} cannot be resized, and restarts instead: {}",
@@ -44,5 +40,41 @@ pub(super) async fn resize_pod(
         }
         Err(error) => Err(error.into()),
         Ok(_) => Ok(format!("resize of pod {pod} requested")),
+    }
+}
+
+/// Returns whether a new pod may get the sizes that the API server refused for the running one. A
+/// quota would refuse a new pod too, so that is a failure and no reason to restart.
+fn needs_restart(refusal: &Status) -> bool {
+    // Kubernetes 1.37 refuses at once what the kubelet of 1.35 reports as `Infeasible`.
+    let mut causes = refusal.details.iter().flat_map(|details| &details.causes);
+    let is_infeasible =
+        causes.any(|cause| ["NodeCapacity", "UnsupportedPlatform"].contains(&&*cause.reason));
+    match refusal.code {
+        // Kubernetes before 1.33, or a change that it cannot make in place, such as of the QoS class.
+        404 | 422 => true,
+        // The role of an earlier release lacks the subresource.
+        403 => is_infeasible || refusal.message.contains("pods/resize"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_too_small_is_a_reason_to_restart_and_a_quota_is_not() {
+        let forbidden = |message: &str, causes: Value| -> Status {
+            let status =
+                json!({ "code": 403, "message": message, "details": { "causes": causes } });
+            serde_json::from_value(status).unwrap()
+        };
+        let too_small = "node didn't have enough allocatable resources";
+        let cause = json!([{ "reason": "NodeCapacity" }]);
+        assert!(needs_restart(&forbidden(too_small, cause)));
+        assert!(!needs_restart(&forbidden("exceeded quota", json!([]))));
     }
 }

@@ -46,9 +46,7 @@ pub(super) async fn services(client: &Client, namespace: &str) -> Result<()> {
         "Invalid",
     )?;
     refused(
-        services
-            .create(&create(), &service("1-begins-with-a-digit", 80)?)
-            .await,
+        services.create(&create(), &service("has.a.dot", 80)?).await,
         422,
         "Invalid",
     )

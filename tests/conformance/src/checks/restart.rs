@@ -1,6 +1,7 @@
 //! What a broker still knows after it was stopped, and after it was killed.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -105,16 +106,18 @@ async fn under_load(
     disrupt: for<'a> fn(&'a mut Single) -> Running<'a>,
 ) -> Result<Report> {
     let mut options = Options::new(vec![on.node.address()], topic, 3);
-    options.duration = Duration::from_secs(12);
+    // The load must outlast the disruption, however long the broker takes to stop.
+    options.duration = Duration::from_mins(5);
     let address = on.node.address();
     let disruption = async {
-        let flows = || async {
-            let mut client = rivven_client::Client::connect(&address).await?;
-            ensure!(client.get_offset_bounds(topic, 2).await?.1 > 50);
-            Ok(())
+        let disrupted = async {
+            records_flow(&address, topic).await?;
+            disrupt(on).await?;
+            records_flow(&address, topic).await
         };
-        until("records flow", Duration::from_secs(5), flows).await?;
-        disrupt(on).await
+        let disrupted = disrupted.await;
+        options.stop.store(true, Ordering::Relaxed);
+        disrupted
     };
     let (report, disrupted) = futures::join!(run(&options), disruption);
     disrupted?;
@@ -124,6 +127,21 @@ async fn under_load(
         "the load noticed nothing: {report:?}"
     );
     Ok(report)
+}
+
+/// Waits until a partition of the topic has 50 more records than now.
+async fn records_flow(address: &str, topic: &str) -> Result<()> {
+    let end = || async {
+        let mut client = rivven_client::Client::connect(address).await?;
+        anyhow::Ok(client.get_offset_bounds(topic, 2).await?.1)
+    };
+    let patience = Duration::from_secs(30);
+    let before = until("the topic", patience, end).await?;
+    let flows = || async {
+        ensure!(end().await? > before + 50);
+        Ok(())
+    };
+    until("records flow", patience, flows).await
 }
 
 async fn some_topics(on: &Single, prefix: &str) -> Result<()> {

@@ -198,14 +198,19 @@ impl Place {
 
     /// Waits until each broker is another one than `before`, and all is as wanted.
     pub async fn restarted(&self, cluster: &str, before: &BTreeMap<String, String>) -> Result<()> {
-        wait::until("every broker restarted", || async {
-            let now = self.pods(cluster).await?;
-            let anew = before
-                .iter()
-                .all(|(pod, uid)| now.get(pod).is_some_and(|now| now != uid));
-            Ok(anew.then_some(()))
-        })
-        .await?;
+        // Brokers restart one at a time, so each has a time limit of its own.
+        for count in 1..=before.len() {
+            let what = format!("{count} of {} brokers restarted", before.len());
+            let waited = wait::until(&what, || async {
+                let now = self.pods(cluster).await?;
+                let is_new =
+                    |(pod, uid): &(&String, &String)| now.get(*pod).is_some_and(|now| now != *uid);
+                Ok((before.iter().filter(is_new).count() >= count).then_some(()))
+            });
+            if let Err(error) = waited.await {
+                bail!("{error:#}; status: {}", json!(self.status(cluster).await?));
+            }
+        }
         self.as_wanted(cluster).await.map(drop)
     }
 

@@ -74,8 +74,9 @@ impl Load {
         }
         let bootstrap = doors.iter().map(|door| door.address.clone()).collect();
         let mut options = Options::new(bootstrap, topic, partitions);
+        // The test stops the load. It must not end earlier, even on a busy machine.
         (options.address, options.duration, options.patience) =
-            (address, Duration::from_mins(10), Duration::from_mins(1));
+            (address, Duration::from_mins(30), Duration::from_mins(1));
         // Many tests write at a time.
         options.rate = 100.0;
         options.tls = tls;

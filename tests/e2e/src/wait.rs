@@ -2,13 +2,16 @@
 
 use std::fmt::Debug;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use futures::StreamExt;
+use anyhow::{Result, bail};
+use futures::{Stream, StreamExt};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
 /// How long anything may take on a slow shared machine.
 const LIMIT: Duration = Duration::from_mins(3);
@@ -29,24 +32,40 @@ pub async fn watched<K, T>(
     look: impl Fn(Option<K>) -> Option<T>,
 ) -> Result<T>
 where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned + Send + 'static,
 {
-    let mut states = pin!(watcher::watch_object(api.clone(), name).default_backoff());
-    let found = async {
-        while let Some(state) = states.next().await {
-            match state.map(&look) {
-                Ok(Some(found)) => return Some(found),
-                Ok(None) => {}
-                Err(error) => eprintln!("looked for {what}: {error}"),
+    let states = watcher::watch_object(api.clone(), name).default_backoff();
+    while_changing(what, states.boxed(), look).await
+}
+
+/// Waits until `look` finds something in one of the `updates` of an object. The limit starts again with
+/// each new status, because one wait can span several restarts, and a busy machine is slow at each.
+pub async fn while_changing<K: Serialize, T>(
+    what: &str,
+    updates: impl Stream<Item = watcher::Result<Option<K>>>,
+    look: impl Fn(Option<K>) -> Option<T>,
+) -> Result<T> {
+    let (mut updates, began) = (pin!(updates), Instant::now());
+    let (mut status, mut changed) = (Value::Null, began);
+    loop {
+        let deadline = (changed + LIMIT).min(began + PATIENCE);
+        match timeout_at(deadline, updates.next()).await {
+            Ok(Some(Ok(object))) => {
+                let latest = json!(object)["status"].clone();
+                if latest != status {
+                    (status, changed) = (latest, Instant::now());
+                }
+                if let Some(found) = look(object) {
+                    return Ok(found);
+                }
+            }
+            Ok(Some(Err(error))) => eprintln!("looked for {what}: {error}"),
+            Ok(None) | Err(_) => {
+                let (waited, unchanged) = (began.elapsed().as_secs(), changed.elapsed().as_secs());
+                bail!("waited {waited} s in vain: {what}; status for {unchanged} s: {status}")
             }
         }
-        None
-    };
-    let found = tokio::time::timeout(LIMIT, found).await;
-    found
-        .ok()
-        .flatten()
-        .with_context(|| format!("waited {} s in vain: {what}", LIMIT.as_secs()))
+    }
 }
 
 /// Looks until there is something.

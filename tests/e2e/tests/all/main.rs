@@ -31,3 +31,4 @@ mod scaling;
 mod storage;
 mod tls_proxy;
 mod unreadable;
+mod waiting;

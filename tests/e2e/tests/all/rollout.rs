@@ -76,14 +76,7 @@ async fn a_broken_image_takes_one_broker_and_setting_it_back_heals() -> Result<(
                 .replace("VERSION", "0.1.0"),
         )
         .await?;
-    wait::until("as wanted", || async {
-        let status = place.status("x").await?;
-        Ok(
-            (status.phase == Some(Phase::Ready) && status.reason.as_deref() == Some("AsWanted"))
-                .then_some(()),
-        )
-    })
-    .await?;
+    place.as_wanted("x").await?;
     load.finish("a rollout halted by a broken image, and healed")
         .await?;
     let after = place.pods("x").await?;
@@ -120,14 +113,7 @@ async fn the_operator_may_be_killed_at_any_moment_of_a_rollout() -> Result<()> {
     }
     place.operator()?.leading().await?;
     place.cluster_is("x", Phase::Ready).await?;
-    wait::until("every broker restarted", || async {
-        let now = place.pods("x").await?;
-        let anew = before
-            .iter()
-            .all(|(pod, uid)| now.get(pod).is_some_and(|now| now != uid));
-        Ok((anew && place.status("x").await?.phase == Some(Phase::Ready)).then_some(()))
-    })
-    .await?;
+    place.restarted("x", &before).await?;
     load.finish("a rollout with the operator killed three times")
         .await?;
     place.done().await
@@ -164,14 +150,7 @@ async fn a_restart_is_asked_for_by_annotation() -> Result<()> {
         .api::<RivvenCluster>()
         .patch("x", &PatchParams::default(), &ask)
         .await?;
-    wait::until("all restarted, Ready", || async {
-        let now = place.pods("x").await?;
-        let anew = only
-            .iter()
-            .all(|(pod, uid)| now.get(pod).is_some_and(|now| now != uid));
-        Ok((anew && place.status("x").await?.phase == Some(Phase::Ready)).then_some(()))
-    })
-    .await?;
+    place.restarted("x", &only).await?;
     load.finish("restarts that were asked for").await?;
     place.done().await
 }

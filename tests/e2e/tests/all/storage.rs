@@ -199,15 +199,7 @@ async fn a_released_broker_with_a_full_disk_grows_and_goes_on_and_loses_nothing(
         .api::<RivvenCluster>()
         .patch("x", &PatchParams::default(), &again)
         .await?;
-    wait::until("restarted", || async {
-        let now = place.pods("x").await?;
-        Ok(
-            (now.len() == 1 && now.iter().all(|(pod, uid)| before.get(pod) != Some(uid)))
-                .then_some(()),
-        )
-    })
-    .await?;
-    place.as_wanted("x").await?;
+    place.restarted("x", &before).await?;
     let mut connection = place.connect("rivven-x-0").await?;
     let (mut read, mut next) = (Vec::new(), 0);
     loop {

@@ -1,0 +1,31 @@
+//! The tests' waits tell a slow operator from a stalled one.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use rivven_e2e::wait;
+use serde_json::{Value, json};
+
+/// Waits for the status 4, while the next of `statuses` arrives every 100 seconds. Returns the error.
+async fn failure(statuses: impl Iterator<Item = u32>) -> Option<String> {
+    let states = stream::iter(statuses).then(|status| async move {
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        Ok(Some(json!({ "status": status })))
+    });
+    let look = |object: Option<Value>| (object?["status"] == 4).then_some(());
+    let waited = wait::while_changing("the goal", states, look).await;
+    waited.err().map(|error| error.to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_progress_passes_and_a_stall_fails_with_its_status() {
+    assert_eq!(failure(1..).await, None);
+    assert_eq!(
+        failure(std::iter::repeat(1)).await.as_deref(),
+        Some("waited 280 s in vain: the goal; status for 180 s: 1")
+    );
+    assert_eq!(
+        failure([1, 2].into_iter().cycle()).await.as_deref(),
+        Some("waited 480 s in vain: the goal; status for 80 s: 2")
+    );
+}

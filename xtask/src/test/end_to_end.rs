@@ -216,7 +216,7 @@ pub(crate) fn measure(args: &[String]) -> Result<()> {
     let release = release.context("the name of the Kubernetes release")?;
     let measure = program(checkout::path("measure"))
         .arg("--page")
-        .arg(paths::root().join("docs/performance.md"))
+        .arg(page_for(args)?)
         .arg("--renew")
         .arg(std::env::current_exe()?)
         .arg("--renew=renew")
@@ -225,6 +225,19 @@ pub(crate) fn measure(args: &[String]) -> Result<()> {
     // Not in the cluster's network, whose processes end when the cluster is replaced.
     let measured = told_of_cluster(measure)?.show();
     measured.and(CLUSTER.down())
+}
+
+/// Returns the page that `measure` writes. With any option it is a copy, because the text of the
+/// published page describes the default sizes.
+fn page_for(args: &[String]) -> Result<PathBuf> {
+    let published = paths::root().join("docs/performance.md");
+    if !args.iter().any(|arg| arg.starts_with('-')) {
+        return Ok(published);
+    }
+    let copy = paths::cache()?.join("performance.md");
+    std::fs::copy(published, &copy)?;
+    println!("The results are written to {}", copy.display());
+    Ok(copy)
 }
 
 /// Replaces the Kubernetes of the tests with a new one that has the operator's release build.

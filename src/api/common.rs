@@ -132,6 +132,19 @@ pub struct BlockedBy {
     pub message: String,
 }
 
+impl BlockedBy {
+    /// Lists each cause once, in order. Several guards can wait for the same thing.
+    pub(crate) fn list<'a>(causes: impl IntoIterator<Item = &'a rivven_fsm::Blocked>) -> Vec<Self> {
+        let mut list = Vec::new();
+        for cause in causes.into_iter().map(Self::from) {
+            if !list.contains(&cause) {
+                list.push(cause);
+            }
+        }
+        list
+    }
+}
+
 impl From<&rivven_fsm::Blocked> for BlockedBy {
     fn from(blocked: &rivven_fsm::Blocked) -> Self {
         Self {

@@ -39,7 +39,7 @@ pub fn build(
         bytes: last.map(|last| last.bytes),
         gaps: last.map(|last| last.gaps),
         conditions: new_conditions(object, decision, now),
-        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(&decision.blocked_by),
         remembered: remembered::of(object.annotations()),
     }
 }

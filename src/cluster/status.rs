@@ -68,7 +68,7 @@ pub fn build(
             .into_iter()
             .filter(|b| exists || b.volume.is_some())
             .collect(),
-        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(&decision.blocked_by),
         plan: decision
             .plan
             .iter()
@@ -137,7 +137,7 @@ fn broker(
         restarts: broker.pod.as_ref().map_or(0, |pod| pod.restarts),
         reason,
         message,
-        blocked_by: blocked_by.map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(blocked_by),
         external: broker
             .external
             .as_ref()

@@ -59,7 +59,7 @@ pub fn build(
             .into_iter()
             .map(|state| connector(seen, state))
             .collect(),
-        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(&decision.blocked_by),
         remembered: remembered::of(object.annotations()),
     }
 }

@@ -28,7 +28,7 @@ pub fn build(
         there: done.map(|done| done.there),
         headers_lost: done.map(|done| done.headers_lost),
         conditions: new_conditions(object, decision, now),
-        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(&decision.blocked_by),
         remembered: remembered::of(object.annotations()),
     }
 }

@@ -24,7 +24,7 @@ pub fn build(
         observed_generation: object.metadata.generation,
         topic_name: Some(seen.requested.topic.clone()),
         conditions: new_conditions(object, decision, now),
-        blocked_by: decision.blocked_by.iter().map(BlockedBy::from).collect(),
+        blocked_by: BlockedBy::list(&decision.blocked_by),
         topic_labels: object.spec.topic_labels.clone(),
         remembered: remembered::of(object.annotations()),
         ..RivvenTopicStatus::default()

@@ -381,6 +381,28 @@ async fn a_window_holds_restarts_until_it_opens() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopping_broker_is_listed_once_in_blocked_by() {
+    let (world, _) = serving().await;
+    for pod in PODS {
+        world.sim.edit("pods", "default", pod, |pod| {
+            pod["metadata"]["finalizers"] = json!(["example.com/hold"]);
+        });
+    }
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    let is_stopping = |entry: &&Value| {
+        let message = entry["message"].as_str();
+        message.is_some_and(|message| message.ends_with("is stopping"))
+    };
+    until(&world, "stopping", |status| is_stopping(&status)).await;
+    let now = status(&world);
+    let brokers = now["brokers"].as_array().unwrap();
+    for of in [&now, brokers.iter().find(is_stopping).unwrap()] {
+        let blocked_by = of["blockedBy"].as_array().unwrap();
+        assert_eq!(blocked_by.iter().filter(is_stopping).count(), 1, "{of:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_budget_of_somebody_else_is_told_and_kept() {
     let (world, _) = serving().await;
     let since = world.log().effective().0.len();

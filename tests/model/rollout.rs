@@ -396,9 +396,13 @@ async fn a_stopping_broker_is_listed_once_in_blocked_by() {
     until(&world, "stopping", |status| is_stopping(&status)).await;
     let now = status(&world);
     let brokers = now["brokers"].as_array().unwrap();
-    for of in [&now, brokers.iter().find(is_stopping).unwrap()] {
-        let blocked_by = of["blockedBy"].as_array().unwrap();
-        assert_eq!(blocked_by.iter().filter(is_stopping).count(), 1, "{of:#}");
+    for listed in [&now, brokers.iter().find(is_stopping).unwrap()] {
+        let blocked_by = listed["blockedBy"].as_array().unwrap();
+        assert_eq!(
+            blocked_by.iter().filter(is_stopping).count(),
+            1,
+            "{listed:#}"
+        );
     }
 }
 

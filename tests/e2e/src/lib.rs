@@ -200,18 +200,29 @@ impl Place {
     pub async fn restarted(&self, cluster: &str, before: &BTreeMap<String, String>) -> Result<()> {
         // Brokers restart one at a time, so each has a time limit of its own.
         for count in 1..=before.len() {
-            let what = format!("{count} of {} brokers restarted", before.len());
-            let waited = wait::until(&what, || async {
-                let now = self.pods(cluster).await?;
-                let is_new =
-                    |(pod, uid): &(&String, &String)| now.get(*pod).is_some_and(|now| now != *uid);
-                Ok((before.iter().filter(is_new).count() >= count).then_some(()))
-            });
-            if let Err(error) = waited.await {
-                bail!("{error:#}; status: {}", json!(self.status(cluster).await?));
-            }
+            self.restarted_at_least(count, cluster, before).await?;
         }
         self.as_wanted(cluster).await.map(drop)
+    }
+
+    /// Waits until `count` of the pods in `before` have been replaced.
+    pub async fn restarted_at_least(
+        &self,
+        count: usize,
+        cluster: &str,
+        before: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let what = format!("{count} of {} brokers restarted", before.len());
+        let waited = wait::until(&what, || async {
+            let now = self.pods(cluster).await?;
+            let is_new =
+                |(pod, uid): &(&String, &String)| now.get(*pod).is_some_and(|now| now != *uid);
+            Ok((before.iter().filter(is_new).count() >= count).then_some(()))
+        });
+        if let Err(error) = waited.await {
+            bail!("{error:#}; status: {}", json!(self.status(cluster).await?));
+        }
+        Ok(())
     }
 
     /// Waits until the cluster is in `phase`.

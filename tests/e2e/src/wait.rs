@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long anything may take on a slow shared machine.
 const LIMIT: Duration = Duration::from_mins(3);
-/// How long for what is told only every few minutes.
+/// The limit for values that update only every few minutes, and for a status that keeps changing.
 const PATIENCE: Duration = Duration::from_mins(8);
 /// How often the condition is looked at.
 const PACE: Duration = Duration::from_millis(200);
@@ -34,8 +34,8 @@ pub async fn watched<K, T>(
 where
     K: Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned + Send + 'static,
 {
-    let states = watcher::watch_object(api.clone(), name).default_backoff();
-    while_changing(what, states.boxed(), look).await
+    let updates = watcher::watch_object(api.clone(), name).default_backoff();
+    while_changing(what, updates.boxed(), look).await
 }
 
 /// Waits until `look` finds something in one of the `updates` of an object. The limit starts again with
@@ -62,7 +62,9 @@ pub async fn while_changing<K: Serialize, T>(
             Ok(Some(Err(error))) => eprintln!("looked for {what}: {error}"),
             Ok(None) | Err(_) => {
                 let (waited, unchanged) = (began.elapsed().as_secs(), changed.elapsed().as_secs());
-                bail!("waited {waited} s in vain: {what}; status for {unchanged} s: {status}")
+                bail!(
+                    "timed out after {waited} s: {what}; status unchanged for {unchanged} s: {status}"
+                )
             }
         }
     }
@@ -121,7 +123,7 @@ where
             Err(error) => return Err(error),
         }
         if began.elapsed() > limit {
-            bail!("waited {} s in vain: {what}", limit.as_secs());
+            bail!("timed out after {} s: {what}", limit.as_secs());
         }
         tokio::time::sleep(pace).await;
     }

@@ -100,19 +100,10 @@ async fn the_operator_may_be_killed_at_any_moment_of_a_rollout() -> Result<()> {
         .change("x", json!({ "podAnnotations": { "a": "1" } }))
         .await?;
     for restarted in 0..3 {
-        wait::until(&format!("{restarted} restarted"), || async {
-            let now = place.pods("x").await?;
-            let anew = before
-                .iter()
-                .filter(|(pod, uid)| now.get(*pod).is_some_and(|now| now != *uid))
-                .count();
-            Ok((anew >= restarted).then_some(()))
-        })
-        .await?;
+        place.restarted_at_least(restarted, "x", &before).await?;
         place.operator()?.kill().await?;
     }
     place.operator()?.leading().await?;
-    place.cluster_is("x", Phase::Ready).await?;
     place.restarted("x", &before).await?;
     load.finish("a rollout with the operator killed three times")
         .await?;

@@ -1,4 +1,4 @@
-//! The tests' waits tell a slow operator from a stalled one.
+//! A wait continues while the status changes, and times out when it stalls or never settles.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 /// Waits for the status 4, while the next of `statuses` arrives every 100 seconds. Returns the error.
 async fn failure(statuses: impl Iterator<Item = u32>) -> Option<String> {
-    let states = stream::iter(statuses).then(|status| async move {
+    let updates = stream::iter(statuses).then(|status| async move {
         tokio::time::sleep(Duration::from_secs(100)).await;
         Ok(Some(json!({ "status": status })))
     });
     let look = |object: Option<Value>| (object?["status"] == 4).then_some(());
-    let waited = wait::while_changing("the goal", states, look).await;
+    let waited = wait::while_changing("status 4", updates, look).await;
     waited.err().map(|error| error.to_string())
 }
 
@@ -22,10 +22,10 @@ async fn slow_progress_passes_and_a_stall_fails_with_its_status() {
     assert_eq!(failure(1..).await, None);
     assert_eq!(
         failure(std::iter::repeat(1)).await.as_deref(),
-        Some("waited 280 s in vain: the goal; status for 180 s: 1")
+        Some("timed out after 280 s: status 4; status unchanged for 180 s: 1")
     );
     assert_eq!(
         failure([1, 2].into_iter().cycle()).await.as_deref(),
-        Some("waited 480 s in vain: the goal; status for 80 s: 2")
+        Some("timed out after 480 s: status 4; status unchanged for 80 s: 2")
     );
 }

@@ -1,5 +1,6 @@
 //! The client for a Rivven broker, with the workarounds that release 0.0.22 needs.
 
+pub mod access;
 mod connection;
 mod error;
 pub mod net;
@@ -7,6 +8,7 @@ pub mod pem;
 mod reader;
 pub mod redact;
 mod requests;
+pub mod scram;
 pub mod topic;
 pub mod wire;
 

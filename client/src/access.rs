@@ -1,0 +1,176 @@
+//! The access policy that the operator writes and the proxy enforces, and the proxy's reports on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_fsm::pattern::matches;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::scram::Verifier;
+
+/// The principal that stands for every client that has logged in.
+pub const EVERYBODY: &str = "*";
+
+/// What happens to a request without a login or a right.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mode {
+    /// It is refused.
+    #[default]
+    Enforce,
+    /// It is logged, counted and served.
+    Audit,
+}
+
+/// A right on a topic or a consumer group. Every right includes `Describe`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "Kafka's names")]
+#[non_exhaustive]
+pub enum Right {
+    Read,
+    Write,
+    Create,
+    Delete,
+    Alter,
+    Describe,
+}
+
+impl Right {
+    /// Every right.
+    pub const ALL: &[Self] = &[
+        Self::Read,
+        Self::Write,
+        Self::Create,
+        Self::Delete,
+        Self::Alter,
+        Self::Describe,
+    ];
+
+    fn is_in(self, rights: &BTreeSet<Self>) -> bool {
+        rights.contains(&self) || self == Self::Describe && !rights.is_empty()
+    }
+}
+
+/// Rights by name pattern, or by principal.
+pub type Grants = BTreeMap<String, BTreeSet<Right>>;
+
+/// The logins and rules of one cluster. Rules only allow.
+///
+/// A running proxy can be older than the operator and ignores unknown fields, so a new field must
+/// never take a right away.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Policy {
+    /// Whether violations are refused or only reported.
+    pub mode: Mode,
+    /// Without this, every client that has logged in may do everything.
+    pub rules: bool,
+    /// The common name of a client certificate counts as a login.
+    pub certificates: bool,
+    /// A stable secret for values that clients must not predict.
+    pub key: String,
+    /// The users by login. The names of the operator's own logins contain a colon.
+    pub users: BTreeMap<String, User>,
+    /// For each topic, the rights of logins and of [`EVERYBODY`].
+    pub topics: BTreeMap<String, Grants>,
+}
+
+/// A login, and the rights that it has besides [`Policy::topics`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct User {
+    /// The valid passwords. They share salt and rounds, because SCRAM sends those before the proof.
+    pub passwords: Vec<Verifier>,
+    /// The user may do everything.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub admin: bool,
+    /// Rights by topic pattern.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub topics: Grants,
+    /// Rights by consumer group pattern.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub groups: Grants,
+}
+
+impl Policy {
+    /// Whether the login may do everything.
+    pub fn is_admin(&self, login: &str) -> bool {
+        !self.rules || self.users.get(login).is_some_and(|user| user.admin)
+    }
+
+    /// Whether the login has the right on the topic.
+    pub fn allows_topic(&self, login: &str, right: Right, topic: &str) -> bool {
+        let by_topic = |principals| is_granted_to(principals, login, right);
+        let by_user = |user: &User| is_granted_on(&user.topics, topic, right);
+        self.is_admin(login)
+            || self.topics.get(topic).is_some_and(by_topic)
+            || self.users.get(login).is_some_and(by_user)
+    }
+
+    /// Whether the login has the right on at least one topic.
+    pub fn allows_some_topic(&self, login: &str, right: Right) -> bool {
+        let by_topic = |principals| is_granted_to(principals, login, right);
+        let by_user = |user: &User| user.topics.values().any(|rights| right.is_in(rights));
+        self.is_admin(login)
+            || self.users.get(login).is_some_and(by_user)
+            || self.topics.values().any(by_topic)
+    }
+
+    /// Whether the login has the right on the consumer group.
+    pub fn allows_group(&self, login: &str, right: Right, group: &str) -> bool {
+        let by_user = |user: &User| is_granted_on(&user.groups, group, right);
+        self.is_admin(login) || self.users.get(login).is_some_and(by_user)
+    }
+}
+
+fn is_granted_to(principals: &Grants, login: &str, right: Right) -> bool {
+    let mut granted = [login, EVERYBODY]
+        .into_iter()
+        .filter_map(|name| principals.get(name));
+    granted.any(|rights| right.is_in(rights))
+}
+
+fn is_granted_on(patterns: &Grants, name: &str, right: Right) -> bool {
+    let mut patterns = patterns.iter();
+    patterns.any(|(pattern, rights)| right.is_in(rights) && matches(pattern, name))
+}
+
+/// Identifies the content of a policy file.
+pub fn hash(file: &[u8]) -> String {
+    format!("{:.32x}", Sha256::digest(file))
+}
+
+/// The field `access` of `GET /proxy/status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Status {
+    /// The [`hash`] of the policy in force. Without one, the proxy refuses everybody.
+    pub policy: Option<String>,
+    /// The mode of that policy.
+    pub mode: Mode,
+    /// Why the mounted file is not in force.
+    pub error: Option<String>,
+}
+
+/// An element of `GET /proxy/refusals`: requests that were refused, or in audit mode would be.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Refusal {
+    /// `None` for a client without a login.
+    pub user: Option<String>,
+    /// The address of the last such client.
+    pub address: String,
+    /// `topic:NAME`, `group:NAME`, `producer` or `cluster`.
+    pub resource: String,
+    /// The right that the requests need.
+    pub right: String,
+    /// The number of requests.
+    pub count: u64,
+    /// The age of the last request.
+    pub seconds_ago: u64,
+    /// The mode at the last request.
+    pub mode: Mode,
+}

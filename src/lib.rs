@@ -1,5 +1,6 @@
 //! The Rivven operator: observe, decide, execute. See `docs/dev/architecture.md`.
 
+mod access;
 pub mod api;
 pub mod backup;
 pub mod broker;
@@ -19,6 +20,7 @@ mod restore;
 mod retention;
 mod shared;
 mod topic;
+mod user;
 
 #[doc(hidden)]
 pub use compat::{execute, observe, render};

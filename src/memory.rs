@@ -12,6 +12,9 @@ use backon::ExponentialBackoff;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::events::v1::Event;
 use parking_lot::Mutex;
+use rivven_broker_client::access::Policy;
+use rivven_broker_client::scram::Verifier;
+use rivven_fsm::access::Proxy;
 use rivven_fsm::cluster::RejectedRequest;
 use rivven_fsm::connect::NewTopic;
 use rivven_fsm::retention::{Holds, Risks, Schedule};
@@ -57,6 +60,15 @@ pub(crate) struct State {
     pub sink_risks: Option<Arc<SinkRisks>>,
     /// The expired records of each topic that are kept until a person confirms a restore.
     pub kept_records: BTreeMap<String, u64>,
+    pub access: Option<Arc<Access>>,
+    /// Held while `access` is observed again.
+    pub access_lock: Option<Arc<tokio::sync::Mutex<()>>>,
+    /// The name of the ConfigMap with its roles, and the watch on it.
+    pub roles: Option<Box<(String, Followed)>>,
+
+    // A user.
+    /// The hashes of the passwords in its Secret, for the cluster's policy.
+    pub passwords: Option<Vec<Verifier>>,
 
     // A backup.
     pub follower: Option<Box<FollowerProgress>>,
@@ -96,6 +108,36 @@ pub(crate) struct CollectedAcls {
     pub generation: Option<i64>,
     pub at: Instant,
 }
+
+/// The logins and rules of a cluster, as they are written and as its proxy has confirmed them.
+#[derive(Clone, Default)]
+pub(crate) struct Access {
+    /// The access Secret without its content, if it exists.
+    pub live: Option<Arc<Value>>,
+    pub read_at: Option<Instant>,
+    /// The Secret's last valid content.
+    pub written: Option<Arc<AccessSecret>>,
+    /// The Secret still has that content.
+    pub is_intact: bool,
+    pub confirmed: Option<Arc<AccessSecret>>,
+    pub proxy: Proxy,
+    pub waiting_since: Option<Instant>,
+    pub refreshed_at: Option<Instant>,
+    /// What does not fit into the Secret, as `user:LOGIN` and `topic:NAME`.
+    pub left_out: BTreeSet<String>,
+    pub problems: Vec<String>,
+}
+
+pub(crate) struct AccessSecret {
+    pub policy: Policy,
+    pub hash: String,
+    /// The keys besides the policy.
+    pub data: BTreeMap<String, String>,
+    pub operator: Login,
+}
+
+/// The current text of a watched key, or why there is none.
+pub(crate) type Followed = tokio::sync::watch::Receiver<Result<String, String>>;
 
 /// The result of the last retention run.
 #[derive(Clone, Default)]

@@ -127,6 +127,15 @@ pub(crate) const PROXY_CONTAINER: &str = "tls-proxy";
 pub(crate) const TRIMMER_CONTAINER: &str = "wal-trimmer";
 /// Annotation of a broker's pod: the Secrets of its TLS proxy, as JSON.
 pub(crate) const TLS_PROXY: &str = "rivven.io/tls-proxy";
+/// Annotation of a broker's pod: its proxy checks logins. Annotation of a cluster's ConfigMap: `auth` of
+/// the accepted spec, as JSON, if its proxy will.
+pub(crate) const LOGINS: &str = "rivven.io/logins";
+/// Annotation of a broker's pod. A change makes the kubelet refresh the mounted access Secret.
+pub(crate) const ACCESS_REFRESHED_AT: &str = "rivven.io/access-refreshed-at";
+/// Key of the access Secret: the policy that the proxy enforces.
+pub(crate) const ACCESS_KEY: &str = "access.json";
+/// Annotation of a user: a new value rotates its generated password.
+pub(crate) const ROTATE: &str = "rivven.io/rotate";
 /// Label: the connect an object belongs to.
 pub const CONNECT: &str = "rivven.io/connect";
 /// Label: the number of a worker.
@@ -292,6 +301,24 @@ pub fn ingress(cluster: &str) -> String {
 /// Secret with the token of the admin API.
 pub fn auth_secret(cluster: &str) -> String {
     format!("rivven-{cluster}-auth")
+}
+
+/// The Secret with the logins and rules that the proxy enforces.
+pub(crate) fn access_secret(cluster: &str) -> String {
+    format!("rivven-{cluster}-access")
+}
+
+/// The Secret of a user.
+pub(crate) fn user_secret(user: &str) -> String {
+    format!("rivven-{user}-user")
+}
+
+/// Where clients inside Kubernetes connect, as `HOST:PORT`.
+pub(crate) fn client_address(cluster: &str, namespace: &str, domain: &str) -> String {
+    format!(
+        "{}.{namespace}.svc.{domain}:{CLIENT_PORT}",
+        client_service(cluster)
+    )
 }
 
 /// Lookup key for the hash of the users file in a Secret.

@@ -22,4 +22,5 @@ data:
   resource.customizations.health.rivven.io_RivvenBackup: *health
   resource.customizations.health.rivven.io_RivvenConnect: *health
   resource.customizations.health.rivven.io_RivvenRestore: *health
+  resource.customizations.health.rivven.io_RivvenUser: *health
   resource.customizations.health.rivven.io_RivvenTopic: *health

@@ -105,6 +105,8 @@ condition_types! {
     ExpiredRecordsSaved,
     /// No CDC source reports a table that differs from its topic. Absent if none does.
     TablesInSync,
+    /// The proxy has all logins, roles and rules. Absent if it has, or without logins.
+    AccessApplied,
 }
 
 impl ConditionType {
@@ -138,6 +140,7 @@ impl ConditionType {
             | Self::ConsumerGroupsDistinct
             | Self::ExpiredRecordsSaved
             | Self::TablesInSync
+            | Self::AccessApplied
             | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected

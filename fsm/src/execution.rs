@@ -7,8 +7,11 @@ use crate::backup;
 use crate::cluster;
 use crate::connect;
 use crate::decision::Decision;
+use crate::phase::Kind;
+use crate::reason::Reason;
 use crate::restore;
 use crate::topic;
+use crate::user;
 
 /// By default, steps run in order, and the first that does not succeed ends the reconcile.
 pub trait StepRules: Debug + Sized {
@@ -159,5 +162,24 @@ impl StepRules for restore::Step {
     /// A stale cache may not show that the restore has succeeded, so the restore would run twice.
     fn needs_live_read(&self) -> bool {
         *self == Self::Apply
+    }
+}
+
+impl StepRules for user::Step {
+    fn label(&self) -> &'static str {
+        self.name()
+    }
+
+    fn failed(&self, decision: &Decision<Self>, error: &str) -> Decision<Self> {
+        decision.failed_at(Kind::User, Reason::StepFailed, self.name(), error)
+    }
+
+    /// A stale cache may show the previous request, and a second rotation would end a password in use.
+    fn needs_live_read(&self) -> bool {
+        *self == Self::StagePassword
+    }
+
+    fn removes_finalizer(&self) -> bool {
+        *self == Self::RemoveFinalizer
     }
 }

@@ -11,6 +11,7 @@
     reason = "where a name says it all, a comment adds nothing"
 )]
 
+pub mod access;
 pub mod backup;
 pub mod certificate;
 pub mod cluster;
@@ -26,6 +27,7 @@ pub mod restore;
 pub mod retention;
 pub mod schedule;
 pub mod topic;
+pub mod user;
 pub mod warning;
 pub mod window;
 

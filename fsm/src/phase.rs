@@ -86,15 +86,17 @@ pub enum Kind {
     Connect,
     Restore,
     Topic,
+    User,
 }
 
 impl Kind {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Backup,
         Self::Cluster,
         Self::Connect,
         Self::Restore,
         Self::Topic,
+        Self::User,
     ];
 
     pub const fn as_str(self) -> &'static str {
@@ -104,6 +106,7 @@ impl Kind {
             Self::Connect => "RivvenConnect",
             Self::Restore => "RivvenRestore",
             Self::Topic => "RivvenTopic",
+            Self::User => "RivvenUser",
         }
     }
 
@@ -114,6 +117,7 @@ impl Kind {
             Self::Connect => &CONNECT,
             Self::Restore => &RESTORE,
             Self::Topic => &TOPIC,
+            Self::User => &USER,
         }
     }
 }
@@ -433,6 +437,35 @@ pub const TOPIC: TransitionTable = TransitionTable {
         ),
         edge(Ready, Pending, "the cluster is stopped"),
         edge(Scaling, Pending, "the cluster is stopped"),
+        edge(Upgrading, Pending, "the cluster is stopped"),
+        edge(Degraded, Pending, "the cluster is stopped"),
+    ],
+};
+
+/// The lifecycle of a `RivvenUser`.
+const USER: TransitionTable = TransitionTable {
+    kind: Kind::User,
+    edges: &[
+        begin("the object is seen for the first time"),
+        edge(Pending, Provisioning, "the cluster checks logins"),
+        edge(Provisioning, Ready, "the proxy has confirmed the login"),
+        edge(Provisioning, Degraded, "a step fails"),
+        edge(
+            Provisioning,
+            Pending,
+            "a prerequisite is missing, or a right is refused",
+        ),
+        edge(Ready, Upgrading, "the password or the rights change"),
+        edge(
+            Ready,
+            Degraded,
+            "a prerequisite is gone, or a right is refused",
+        ),
+        edge(Upgrading, Ready, "the proxy has confirmed the change"),
+        edge(Upgrading, Degraded, "a step fails, or the broker is down"),
+        edge(Degraded, Ready, "the proxy has confirmed the login"),
+        edge(Degraded, Upgrading, "the password or the rights change"),
+        edge(Ready, Pending, "the cluster is stopped"),
         edge(Upgrading, Pending, "the cluster is stopped"),
         edge(Degraded, Pending, "the cluster is stopped"),
     ],

@@ -102,7 +102,7 @@ reasons! {
     /// TLS is enabled, but this broker version is not known to support it between brokers.
     BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
     /// The brokers do not support the requested authentication mechanism.
-    BrokerCannotAuthenticate needs person => "Choose another `auth.mechanism`; `scram` needs Rivven 0.1.0, which is not released. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
+    BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with `version: 0.0.22`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.
     CertificateInvalid needs person => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
@@ -316,7 +316,7 @@ reasons! {
     AuthenticationOff => "Set `auth.enabled` of the RivvenCluster.",
     /// The access rules are not in the brokers' ConfigMap yet.
     AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
-    /// The access rules of all topics do not fit into the cluster's ConfigMap. The largest rule
+    /// The access rules of all topics do not fit into the cluster's ConfigMap or Secret. The largest rule
     /// sets of the namespace that uses most space are left out.
     TooManyAcls => "Remove rules from this topic or others in its namespace, or define them as roles in the ConfigMap that `auth.rbac` names.",
     /// The access rules are in the brokers' ConfigMap. Brokers do not report whether they enforce
@@ -406,6 +406,18 @@ reasons! {
     WalNotTrimmed => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/clusters.md#the-write-ahead-log.",
     /// `storage.size` has no unit, so it is a few bytes.
     SizeWithoutUnit => "Add the unit to `storage.size`.",
+    /// The broker's proxy has not confirmed a login or a rule yet.
+    WaitingForProxy => "Wait some seconds; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
+    /// A user's password is being replaced. Both passwords are valid meanwhile.
+    PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
+    /// Clients log in, but access rules are not enabled.
+    RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: Audit`.",
+    /// The proxy logs and counts requests without a login or a right, and serves them.
+    AuditMode => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
+    /// The cluster does not give this topic or group name to the object's namespace.
+    NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
+    /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
+    AccessNotApplied => "Correct what the message names. See docs/logins.md#when-something-fails.",
 }
 
 impl fmt::Display for Reason {

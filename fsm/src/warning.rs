@@ -99,8 +99,13 @@ impl Warning {
         condition: ConditionType::SizePlausible,
         reason: Reason::SizeWithoutUnit,
     };
+    pub(crate) const ACCESS_NOT_APPLIED: Self = Self {
+        condition: ConditionType::AccessApplied,
+        reason: Reason::AccessNotApplied,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
+        Self::ACCESS_NOT_APPLIED,
         Self::WAL_NOT_TRIMMED,
         Self::SIZE_WITHOUT_UNIT,
         Self::NOTHING_RESTORED,

@@ -219,8 +219,12 @@ pub struct RivvenClusterSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Sidecars {
-    /// The container that terminates TLS. By default it requests 50m CPU and 32Mi of memory, with a
-    /// limit of 256Mi.
+    /// Run the proxy even without TLS and logins. It gives idempotent producers unique ids, without
+    /// which the broker can drop acknowledged records after a restart.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub proxy_enabled: bool,
+    /// The proxy, which terminates TLS and checks logins. By default it requests 50m CPU and 32Mi of
+    /// memory, with a limit of 256Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_proxy: Option<Sidecar>,
     /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of

@@ -382,3 +382,14 @@ pub struct RateLimit {
 defaults! {
     no_limit: u64 = 0_u64;
 }
+
+impl SourceConnector {
+    /// Returns `tables`, or else those of the connector's own block.
+    pub(crate) fn captured_tables(&self) -> &[Table] {
+        match (&self.postgres_cdc, &self.mysql_cdc) {
+            (Some(cdc), _) if self.tables.is_empty() => &cdc.tables,
+            (_, Some(cdc)) if self.tables.is_empty() => &cdc.tables,
+            _ => &self.tables,
+        }
+    }
+}

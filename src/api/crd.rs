@@ -13,6 +13,7 @@ use super::cluster::RivvenCluster;
 use super::connect::RivvenConnect;
 use super::restore::RivvenRestore;
 use super::topic::RivvenTopic;
+use super::user::RivvenUser;
 
 /// Every CRD.
 pub fn crds() -> Vec<CustomResourceDefinition> {
@@ -22,6 +23,7 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
         RivvenConnect::crd(),
         RivvenRestore::crd(),
         RivvenTopic::crd(),
+        RivvenUser::crd(),
     ];
     for version in crds.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         if let Some(schema) = version

@@ -202,10 +202,6 @@ impl RivvenClusterSpec {
                 "auth.enabled: needs auth.mechanism",
             ),
             (
-                auth.mechanism == Some(AuthMechanism::Scram) && auth.scram_secret_name.is_none(),
-                "auth.mechanism: scram needs auth.scramSecretName",
-            ),
-            (
                 auth.mechanism == Some(AuthMechanism::Token) && auth.token_secret_name.is_none(),
                 "auth.mechanism: token needs auth.tokenSecretName",
             ),
@@ -218,10 +214,6 @@ impl RivvenClusterSpec {
             (
                 auth.rbac.enabled && !auth.enabled,
                 "auth.rbac: needs auth.enabled, because rules apply to authenticated clients",
-            ),
-            (
-                auth.rbac.enabled && auth.rbac.config_map_name.is_none(),
-                "auth.rbac: needs auth.rbac.configMapName",
             ),
         ];
         missing

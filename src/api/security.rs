@@ -1,5 +1,7 @@
 //! TLS and authentication.
 
+use std::collections::BTreeMap;
+
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -84,7 +86,6 @@ defaults! {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.mechanism)").message("auth.enabled needs a mechanism"),
-    validation = Rule::new("!has(self.mechanism) || self.mechanism != 'scram' || has(self.scramSecretName)").message("auth.mechanism scram needs scramSecretName"),
     validation = Rule::new("!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)").message("auth.mechanism token needs tokenSecretName"),
     validation = Rule::new("!has(self.rbac) || !has(self.rbac.enabled) || !self.rbac.enabled || (has(self.enabled) && self.enabled)").message("auth.rbac needs auth.enabled: rules apply to authenticated clients")
 )]
@@ -92,13 +93,17 @@ pub struct AuthSpec {
     /// Require authentication.
     #[serde(default)]
     pub enabled: bool,
-    /// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram`
-    /// needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one.
+    /// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
+    /// `token` is refused: the brokers' protocol cannot carry one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<AuthMechanism>,
-    /// Secret with the broker's user file under `users.yaml`, and the operator's login, which must
-    /// be one of those users, under `username` and `password`. A change of `users.yaml` restarts
-    /// the brokers one at a time.
+    /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right.
+    /// Default: `Enforce`. It must be set to turn on logins for a running cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<AuthMode>,
+    /// Secret with password hashes under `users.yaml`. For a released broker (0.0.22) it is optional,
+    /// and adds users to those of RivvenUser objects. Later versions need it, with the operator's login
+    /// under `username` and `password`, and restart one at a time when `users.yaml` changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scram_secret_name: Option<String>,
@@ -111,8 +116,25 @@ pub struct AuthSpec {
     pub rbac: RbacSpec,
 }
 
-/// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram`
-/// needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one.
+impl AuthSpec {
+    pub(crate) fn is_audited(&self) -> bool {
+        self.mode == Some(AuthMode::Audit)
+    }
+}
+
+/// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right.
+/// Default: `Enforce`. It must be set to turn on logins for a running cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum AuthMode {
+    /// Refuse it.
+    Enforce,
+    /// Log and count it, and serve it.
+    Audit,
+}
+
+/// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
+/// `token` is refused: the brokers' protocol cannot carry one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthMechanism {
@@ -127,19 +149,21 @@ pub enum AuthMechanism {
 /// Role-based access control.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.configMapName)").message("auth.rbac needs configMapName")
-)]
 pub struct RbacSpec {
-    /// Enforce rules.
+    /// Allow only what the `acls` of topics and the groups and roles of users grant.
     #[serde(default, skip_serializing_if = "is_false")]
     pub enabled: bool,
-    /// ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart one at a time when
-    /// its content changes.
+    /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22) it is optional. Later
+    /// versions need it, mount it at `/etc/rivven-rbac`, and restart one at a time when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
     )]
     pub config_map_name: Option<String>,
+    /// For each other namespace, the topics and consumer groups that its objects may use. `*` matches
+    /// any text. Default: `NAMESPACE.*`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 200))]
+    pub names: BTreeMap<String, Vec<String>>,
 }

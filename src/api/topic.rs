@@ -196,7 +196,7 @@ pub enum CompressionType {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicAcl {
-    /// The principal, as `user:name`.
+    /// `user:LOGIN`, or `*` for every client that has logged in.
     #[schemars(length(min = 1, max = 255))]
     pub principal: String,
     /// Operations that the principal may perform on the topic.

@@ -15,6 +15,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::access::logins::Client;
 use crate::shared::archive_job::{require_follower_node, set_env};
 use crate::shared::certificate::SECRET_MAX_AGE;
 use crate::shared::cluster_client;
@@ -147,12 +148,16 @@ pub(super) fn object(
     cluster_client::add_to_pod(
         observer,
         (input.namespace, &spec.cluster_ref.name),
+        &backup.login(),
         &spec.scheduling,
         &spec.destination,
         pod,
     );
     if object == Object::CronJob && store.is_on_one_node {
         require_follower_node(pod, &spec.destination);
+    }
+    if object == Object::Job {
+        cluster_client::replace_with_login(&mut rendered);
     }
     Some(rendered)
 }

@@ -8,6 +8,7 @@ pub mod render;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::access::Confirmation;
 use rivven_fsm::backup::{Findings, Follower, Missed, Object, Step, decide, report_losses};
 use rivven_fsm::{Decision, Kind};
 
@@ -22,6 +23,7 @@ use crate::k8s::write::error::StepResult;
 use crate::k8s::write::status::kubernetes_time;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
+use crate::shared::access::logins;
 use crate::shared::archive::{Risks, find_risks};
 use crate::shared::last_backup::{LastBackup, Shortfalls, confirmed_gap, confirmed_losses};
 
@@ -32,6 +34,7 @@ pub(crate) struct Observed {
     /// Set until a person has confirmed it.
     missed: Option<Missed>,
     risks: Risks,
+    login: Confirmation,
 }
 
 impl Observed {
@@ -106,6 +109,7 @@ impl Reconciler for RivvenBackup {
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
         Ok(Observed {
+            login: logins::confirmation(ctx, self).await,
             view,
             last,
             findings,
@@ -128,6 +132,7 @@ impl Reconciler for RivvenBackup {
         if let Some(missed) = &observed.missed {
             decision = missed.report(decision, seen, (namespace, name));
         }
+        let decision = observed.login.hold(decision);
         poll_progress(observed.risks.report(decision), seen.running.is_some())
     }
 

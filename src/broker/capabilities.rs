@@ -65,6 +65,12 @@ pub fn without_restore(version: &str) -> Option<String> {
     })
 }
 
+/// Returns true if the proxy's tests cover the requests of this version. They are numbered by position,
+/// so with another version it could take one request for another.
+pub(crate) fn proxy_knows_protocol(version: &str) -> bool {
+    version.strip_prefix('v').unwrap_or(version) == "0.0.22"
+}
+
 /// Returns the capabilities of `version`.
 pub fn capabilities(version: &str) -> Capabilities {
     match Version::parse(version.strip_prefix('v').unwrap_or(version)) {

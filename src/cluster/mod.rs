@@ -8,10 +8,13 @@ pub(crate) mod rejections;
 pub mod render;
 pub(crate) mod status;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_broker_client::access::Mode;
+use rivven_fsm::access::report_cluster;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Input, Observation, Step};
 use rivven_fsm::retention::{Enforcement, report_holds, report_kept};
@@ -28,10 +31,12 @@ use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
+use crate::memory::Access;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
 use crate::reconcile::{Context, Pass, Reconciler, STATUS_INTERVAL};
+use crate::shared::access::state;
 use crate::shared::auth_secret::forget_secrets;
 use crate::shared::canary::has_reason;
 use crate::shared::retention::hold;
@@ -48,6 +53,7 @@ pub(crate) struct Observed {
     kept_records: u64,
     /// Why retention waits for a backup, or no longer can.
     hold: Option<rivven_fsm::Cause>,
+    access: Option<Arc<Access>>,
 }
 
 impl Reconciler for RivvenCluster {
@@ -80,6 +86,7 @@ impl Reconciler for RivvenCluster {
                 (identity(&self.metadata)[2], None),
                 ctx.now(),
             ),
+            access: state::remembered(observer, identity(&self.metadata)[2]),
             poll_interval: poll_interval(observer, seen),
             not_allowed: match seen.admission.refusals() {
                 [] => Vec::new(),
@@ -121,6 +128,13 @@ impl Reconciler for RivvenCluster {
             "records may be missing since a rebuild, and none expire until you acknowledge that; see the condition RecordsLost",
             &observe::conditions::losses(self),
         );
+        let decision = match &observed.access {
+            Some(access) => {
+                let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
+                report_cluster(decision, mode == Some(Mode::Audit), &access.problems)
+            }
+            None => decision,
+        };
         let decision = explain_crash(decision, seen, &self.spec);
         let size = self.spec.size_without_unit();
         let decision = Warning::SIZE_WITHOUT_UNIT.report_prominently(decision, size.as_deref());

@@ -22,6 +22,7 @@ use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::observer::Observer;
 use crate::reconcile::{Context, Pass, Reconciler};
+use crate::shared::access::logins;
 use crate::shared::sinks;
 
 impl Reconciler for RivvenConnect {
@@ -36,11 +37,14 @@ impl Reconciler for RivvenConnect {
     }
 
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<ConnectView, ObserveError> {
-        observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await
+        let mut view = observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await?;
+        view.login = logins::confirmation(ctx, self).await;
+        Ok(view)
     }
 
     fn decide(&self, view: &ConnectView, now: DateTime<Utc>) -> Decision<Step> {
-        let mut decision = rollout::decide(&view.observation, &view.rollout, now);
+        let decision = rollout::decide(&view.observation, &view.rollout, now);
+        let mut decision = view.login.hold(decision);
         if let Some(losses) = sinks::losses(self) {
             decision = losses.report(decision);
         }

@@ -2,15 +2,18 @@
 //!
 //! | Change | Reconciles |
 //! |---|---|
-//! | `RivvenCluster`, `RivvenConnect`, `RivvenBackup`, `RivvenRestore` | the object |
+//! | `RivvenCluster`, `RivvenConnect`, `RivvenBackup`, `RivvenRestore`, `RivvenUser` | the object |
 //! | a cluster's phase, uid or allowed namespaces; a broker starts | the cluster's dependents |
 //! | `RivvenTopic` | the topic, unless the change is the operator's own write |
-//! | a topic's ACLs | its cluster |
+//! | a topic's ACLs | its cluster, and that cluster's access policy |
 //! | a `RivvenTopic` is deleted | the other objects that name the same topic |
 //! | an owned object | the owner that its labels name |
 //! | the ACL file in a ConfigMap | the topics that wait for it |
+//! | a login is missing, outdated or no longer needed; the roles change | the cluster's access policy |
+//! | an access policy is written or confirmed | the cluster, and the objects that refer to it |
 //!
-//! The dependents of a cluster are its retention, its canary and the objects that refer to it.
+//! The dependents of a cluster are its retention, its canary, its access policy and the objects that
+//! refer to it.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use kube::runtime::watcher::Event::{Apply, Delete, InitApply};
 use kube::{Client, Resource};
 use tracing::debug;
 
-use super::triggers::Triggers;
+use super::triggers::{Triggers, topics_with_new_rules};
 use super::unreadable::report_unreadable_namespaces;
 use super::watches::{Scope, Watch, Watches};
 use crate::api::{RivvenCluster, RivvenTopic};
@@ -42,7 +45,7 @@ use crate::process::shutdown::Stop;
 use crate::reconcile::isolation::isolate;
 use crate::reconcile::slots::CONCURRENT_RECONCILES;
 use crate::reconcile::{Cached, Context, Reconciled, Reconciler, back_off, forget, reconcile};
-use crate::retention;
+use crate::{access, retention};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -80,6 +83,7 @@ fn start(
             kind(watches.custom(&mut caches.connects), Starter::dependents),
             kind(watches.custom(&mut caches.backups), Starter::dependents),
             kind(watches.custom(&mut caches.restores), Starter::dependents),
+            kind(watches.custom(&mut caches.users), Starter::dependents),
         ];
         opened.push((scope, kinds));
         owned.push(watches.run());
@@ -128,21 +132,33 @@ impl Starter {
     /// Starts the controller of a kind that refers to a cluster and needs no other triggers.
     fn dependents<K: Reconciler>(&self, mut watch: Watch<DeserializeGuard<K>>) -> Task {
         let store = watch.store.clone();
-        let dependents = self.triggers.clusters.subscribe(move |changed| {
+        let dependents = move |changed: Option<(&str, &str)>| {
             let refers = |object: &K| changed.is_none() || object.cluster() == changed;
             let found = store.state_filter(|object| object.0.as_ref().is_ok_and(refers));
             found.iter().map(|object| name_of(object.meta())).collect()
-        });
-        watch.triggers.push(dependents);
+        };
+        let changes = [&self.triggers.clusters, &self.ctx.access_outcomes];
+        watch
+            .triggers
+            .extend(changes.map(|it| it.subscribe(dependents.clone())));
+        let logins = self.ctx.access_inputs.clone();
+        watch.events = Box::pin(watch.events.inspect_ok(move |event| {
+            if let Delete(DeserializeGuard(Ok(object))) = event
+                && let Some((namespace, name)) = object.cluster()
+            {
+                logins.send((namespace.to_owned(), name.to_owned()));
+            }
+        }));
         self.reconciler(watch)
     }
 
     fn clusters(&self, mut watch: Watch<Cluster>) -> Task {
         let (store, triggers) = (watch.store.clone(), self.triggers.clone());
         watch.triggers.push(triggers.clusters_with_new_acls());
+        let changes = [&self.ctx.canaries, &self.ctx.access_outcomes];
         watch
             .triggers
-            .push(changed(&self.ctx.canaries, store.clone()));
+            .extend(changes.map(|it| changed(it, store.clone())));
         watch.events = Box::pin(watch.events.inspect_ok(move |event| match event {
             Apply(DeserializeGuard(Ok(cluster))) | InitApply(DeserializeGuard(Ok(cluster))) => {
                 triggers.on_cluster(cluster);
@@ -155,7 +171,15 @@ impl Starter {
             events: futures::stream::pending().boxed(),
             triggers: vec![changed(&self.triggers.clusters, store.clone())],
         };
+        let mut policies = periodic();
+        policies.triggers.extend([
+            self.triggers.clusters_with_new_acls(),
+            changed(&self.ctx.access_inputs, store.clone()),
+        ]);
         let controllers = [
+            self.controller("access", CONCURRENT_RECONCILES, policies, |cluster, ctx| {
+                access::reconcile(cluster, ctx).boxed()
+            }),
             self.controller(
                 "retention",
                 CONCURRENT_RECONCILES,
@@ -179,6 +203,7 @@ impl Starter {
                 .clusters
                 .subscribe(move |cluster| names.of(cluster)),
             triggers.topics_awaiting_acls(caches.clone()),
+            topics_with_new_rules(&self.ctx),
             duplicates.boxed(),
         ]);
         let ctx = Arc::clone(&self.ctx);

@@ -19,10 +19,13 @@ use crate::k8s::caches::Caches;
 use crate::k8s::changes::{BACKLOG, Changes, Name, Trigger, name_of};
 use crate::k8s::compare;
 use crate::k8s::pod::container_id;
+use crate::k8s::status::CommonStatus;
 use crate::names;
+use crate::reconcile::Context;
 use crate::shared::cluster_ref::serves;
 use crate::shared::summary::summary;
 use crate::shared::{canary, rebuild};
+use crate::topic::observe::proxy_rules;
 
 #[derive(Clone)]
 pub(super) struct Triggers {
@@ -56,7 +59,7 @@ impl Triggers {
             cluster.annotations().contains_key(names::RESTORED),
             canary::has_reason(cluster, &[Reason::Stopped]),
             canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
-            &cluster.spec.allowed_namespaces,
+            (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.annotations().get(names::ADOPTABLE_TOPICS),
         );
         self.clusters
@@ -75,6 +78,12 @@ impl Triggers {
         // A foreign ConfigMap has no data in the cache, and must take no memory here either.
         if let (Some(cluster), Some(data)) = (owner(&map.metadata, names::CLUSTER), &map.data) {
             let hash = compare::hash(&json!(data.get(names::ACLS_KEY)));
+            if let Some(auth) = map.annotations().get(names::LOGINS) {
+                // The Secrets of users have a copy of the CA.
+                let hash = compare::hash(&json!([auth, data.get(names::AUTHORITIES_KEY)]));
+                self.clusters
+                    .send_if_changed(cluster.clone(), "logins", &hash);
+            }
             self.acls_written.send_if_changed(cluster, "acls", &hash);
         }
     }
@@ -128,6 +137,26 @@ impl Triggers {
         let batches = futures::stream::unfold(self.acls_changed.subscribe(), batch);
         batches.flatten().boxed()
     }
+}
+
+/// Yields the topics whose condition `AclsApplied` is outdated, whenever a proxy has another policy.
+pub(super) fn topics_with_new_rules(ctx: &Context) -> Trigger {
+    let observer = ctx.observer.clone();
+    ctx.access_outcomes.subscribe(move |cluster| {
+        let is_outdated = |(namespace, name): &Name| {
+            let topic = observer.caches.topics.get(namespace, name)?.unpack().ok()?;
+            let reason = proxy_rules(&observer, &topic)?.cause().reason.as_str();
+            let mut conditions = topic.conditions().iter();
+            Some(!conditions.any(|it| {
+                it.type_ == "AclsApplied"
+                    && it.reason == reason
+                    && it.observed_generation == topic.metadata.generation
+            }))
+        };
+        let mut topics = observer.caches.topic_names.of(cluster);
+        topics.retain(|topic| is_outdated(topic) == Some(true));
+        topics
+    })
 }
 
 /// Returns the owner that a label names. A forged label causes only an extra reconcile.

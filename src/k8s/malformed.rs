@@ -82,7 +82,9 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
-    use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+    use crate::api::{
+        RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
+    };
 
     #[test]
     fn there_is_a_stand_in_for_each_kind() {
@@ -98,6 +100,7 @@ mod tests {
             recorded.stand_in::<RivvenBackup>().unwrap();
             recorded.stand_in::<RivvenRestore>().unwrap();
             recorded.stand_in::<RivvenTopic>().unwrap();
+            recorded.stand_in::<RivvenUser>().unwrap();
         }
     }
 }

@@ -95,6 +95,30 @@ pub(crate) fn client_tls_volume(config_map: &str, secret: Option<&str>) -> Value
     json!({ "name": "tls", "projected": { "defaultMode": 0o440, "sources": sources } })
 }
 
+/// The mount path of a client's password.
+pub(crate) const LOGIN_DIR: &str = "/etc/rivven-login";
+
+/// Returns the volume with a client's password, and with no other key of its Secret.
+pub(crate) fn login_volume(secret: &str, key: &str) -> Value {
+    let items = json!([{ "key": key, "path": names::PASSWORD_KEY }]);
+    json!({ "name": "login", "secret": { "secretName": secret, "defaultMode": 0o440, "items": items } })
+}
+
+/// Lets `rivven-backup` or `rivven-worker` in the first container log in.
+pub(crate) fn add_login(pod: &mut Value, username: &str, volume: Value) {
+    mount(pod, LOGIN_DIR, volume);
+    let file = format!("{LOGIN_DIR}/{}", names::PASSWORD_KEY);
+    for (name, value) in [
+        ("RIVVEN_USERNAME", username),
+        ("RIVVEN_PASSWORD_FILE", &file),
+    ] {
+        push(
+            &mut pod["containers"][0]["env"],
+            json!({ "name": name, "value": value }),
+        );
+    }
+}
+
 /// Returns the sum of the `requests` or `limits` of a resource over the containers that run for as
 /// long as the pod, in billionths. A request defaults to its limit.
 pub(crate) fn total(pod: &Value, kind: &str, resource: &str) -> i128 {

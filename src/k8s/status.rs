@@ -4,7 +4,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
 use rivven_fsm::Phase;
 
-use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::api::{
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
+};
 
 pub(crate) trait CommonStatus: Resource {
     fn phase(&self) -> Option<Phase>;
@@ -25,4 +27,4 @@ macro_rules! common_status {
     )+};
 }
 
-common_status! { RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic }
+common_status! { RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser }

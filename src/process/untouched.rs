@@ -11,7 +11,9 @@ use kube::{Client, Resource};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::api::{
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
+};
 use crate::names;
 
 /// The list limit per kind. With more objects, the new leader simply waits ten seconds.
@@ -29,7 +31,8 @@ pub async fn untouched(client: Client, scopes: Vec<Option<String>>) -> bool {
                 are_new::<RivvenTopic>(client, scope),
                 are_new::<RivvenBackup>(client, scope),
                 are_new::<RivvenRestore>(client, scope),
-            ) == (true, true, true, true, true)
+                are_new::<RivvenUser>(client, scope),
+            ) == (true, true, true, true, true, true)
         }
     });
     join_all(checks).await.into_iter().all(|new| new)

@@ -35,6 +35,10 @@ pub struct Context {
 
     /// The clusters whose canary state has changed.
     pub(crate) canaries: Changes,
+    /// The clusters whose logins or rules may have to change.
+    pub(crate) access_inputs: Changes,
+    /// The clusters whose logins or rules were written or confirmed.
+    pub(crate) access_outcomes: Changes,
     pub(super) injects_panics: bool,
 
     pub(super) slots: Slots,
@@ -94,6 +98,8 @@ impl Context {
 
             slots: Slots::default(),
             canaries: Changes::new(),
+            access_inputs: Changes::new(),
+            access_outcomes: Changes::new(),
             injects_panics: false,
             clock: Arc::new(Utc::now),
         }

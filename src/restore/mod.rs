@@ -6,6 +6,7 @@ pub(crate) mod render;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::access::Confirmation;
 use rivven_fsm::backup::Missed;
 use rivven_fsm::restore::{Step, decide};
 use rivven_fsm::warning::Warning;
@@ -19,12 +20,14 @@ use crate::k8s::jobs::poll_progress;
 use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
+use crate::shared::access::logins;
 use crate::shared::archive::{Risks, find_risks};
 
 pub(crate) struct Observed {
     view: RestoreView,
     missed: Option<Missed>,
     risks: Risks,
+    login: Confirmation,
 }
 
 impl Reconciler for RivvenRestore {
@@ -49,6 +52,7 @@ impl Reconciler for RivvenRestore {
             &spec.source,
         );
         Ok(Observed {
+            login: logins::confirmation(ctx, self).await,
             view,
             missed,
             risks,
@@ -61,6 +65,7 @@ impl Reconciler for RivvenRestore {
         let missed = observed.missed.as_ref();
         let lacks = missed.map(|missed| format!("the backup lacks {}", missed.describe()));
         let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks.as_deref());
+        let decision = observed.login.hold(decision);
         poll_progress(decision, seen.running.is_some())
     }
 

@@ -23,6 +23,7 @@ use crate::k8s::pod;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::access::logins::Client;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
 use crate::shared::last_backup::sanitized;
 use crate::shared::{cluster_client, summary};
@@ -114,10 +115,12 @@ pub(crate) async fn observe_restore(
     cluster_client::add_to_pod(
         observer,
         (namespace, &spec.cluster_ref.name),
+        &restore.login(),
         &spec.scheduling,
         &spec.source,
         &mut desired["spec"]["template"]["spec"],
     );
+    cluster_client::replace_with_login(&mut desired);
     let live = observer
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))

@@ -22,7 +22,7 @@ use crate::observer::Observer;
 use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
-use crate::shared::cluster_ref::{allows, serves, unreadable_scopes};
+use crate::shared::cluster_ref::{may_manage, serves, unreadable_scopes};
 use crate::shared::summary::summary;
 use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
@@ -235,10 +235,11 @@ fn topic_limits(
             continue;
         };
         // An object that may not refer to the cluster has a say only about a topic that it once managed.
-        let is_foreign = !allows(cluster, &topic_ns)
-            && !found
-                .at_least_outline()
-                .is_some_and(|topic| is_claimed_on(&topic, cluster));
+        let is_foreign = topic_ns != namespace
+            && !found.at_least_outline().is_some_and(|topic| {
+                may_manage(caches, cluster, &topic_ns, &topic.topic_name())
+                    || is_claimed_on(&topic, cluster)
+            });
         if is_foreign {
             continue;
         }

@@ -47,9 +47,6 @@ pub fn entries(topic: &str, acls: &[TopicAcl]) -> BTreeSet<String> {
     acls.iter().map(entry).collect()
 }
 
-/// A total size in bytes, and the items.
-type Measured<T> = (usize, Vec<T>);
-
 /// Renders the file. The rest of its ConfigMap takes `others` bytes.
 pub fn file(rules: &Rules, others: usize) -> String {
     let whole = text(rules.values().flatten().map(String::as_str).collect());
@@ -67,30 +64,42 @@ fn text(lines: BTreeSet<&str>) -> String {
     format!("acls:\n{}", lines.into_iter().collect::<String>())
 }
 
-/// Drops the largest topic of the largest namespace until the rules fit. So one team's rules cannot
-/// displace those of another, or block their revocation.
+/// Returns the lines of the topics that fit.
 fn fitting(rules: &Rules, limit: usize) -> BTreeSet<&str> {
-    let mut namespaces: Vec<Measured<Measured<&str>>> = rules
-        .values()
-        .map(|lines| {
-            let mut topics: BTreeMap<&str, Measured<&str>> = BTreeMap::new();
-            for line in lines {
-                let (size, lines) = topics.entry(topic(line).unwrap_or_default()).or_default();
-                *size += line.len();
-                lines.push(line);
-            }
-            let mut topics: Vec<_> = topics.into_values().collect();
-            topics.sort_by_key(|(size, _)| *size);
-            (topics.iter().map(|(size, _)| size).sum(), topics)
-        })
-        .collect();
-    while namespaces.iter().map(|(size, _)| size).sum::<usize>() > limit {
-        let most = namespaces.iter_mut().max_by_key(|(size, _)| *size);
-        let Some((size, topics)) = most else { break };
-        *size -= topics.pop().map_or(0, |(size, _)| size);
+    let namespaces = rules.values().map(|lines| {
+        let mut topics: BTreeMap<&str, (usize, Vec<&str>)> = BTreeMap::new();
+        for line in lines {
+            let (size, lines) = topics.entry(topic(line).unwrap_or_default()).or_default();
+            *size += line.len();
+            lines.push(line);
+        }
+        topics.into_values().collect()
+    });
+    let (kept, _) = drop_largest(namespaces, limit);
+    kept.into_iter().flatten().collect()
+}
+
+/// Drops the largest entry of the largest namespace until the sizes fit, and returns the kept and the
+/// dropped entries. So one team's rules cannot displace those of another, or block their revocation.
+pub(crate) fn drop_largest<T>(
+    namespaces: impl Iterator<Item = Vec<(usize, T)>>,
+    limit: usize,
+) -> (Vec<T>, Vec<T>) {
+    let measure = |mut entries: Vec<(usize, T)>| {
+        entries.sort_by_key(|(size, _)| *size);
+        (entries.iter().map(|(size, _)| size).sum(), entries)
+    };
+    let mut namespaces: Vec<(usize, _)> = namespaces.map(measure).collect();
+    let mut dropped = Vec::new();
+    while namespaces.iter().map(|(size, _)| size).sum::<usize>() > limit
+        && let Some((total, entries)) = namespaces.iter_mut().max_by_key(|(size, _)| *size)
+        && let Some((size, entry)) = entries.pop()
+    {
+        *total -= size;
+        dropped.push(entry);
     }
-    let kept = namespaces.into_iter().flat_map(|(_, topics)| topics);
-    kept.flat_map(|(_, lines)| lines).collect()
+    let kept = namespaces.into_iter().flat_map(|(_, entries)| entries);
+    (kept.map(|(_, entry)| entry).collect(), dropped)
 }
 
 fn topic(line: &str) -> Option<&str> {

@@ -5,9 +5,10 @@ use rivven_fsm::Decision;
 use rivven_fsm::cluster::Prerequisite;
 use rivven_fsm::warning::Warning;
 
+use super::cluster_ref::has_own_users;
+use crate::api::InheritedMetadata;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
-use crate::api::{InheritedMetadata, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::read::Reader;
@@ -31,9 +32,8 @@ pub(crate) fn archive_unsupported(
     if settings.backup_image.is_none() {
         reasons.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
-    let is_secured = |of: &RivvenCluster| of.spec.users().is_some();
-    if caches.is_cluster(namespace, cluster, is_secured) {
-        reasons.push("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores do not support; refer to a cluster without SCRAM".to_owned());
+    if caches.is_cluster(namespace, cluster, has_own_users) {
+        reasons.push("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores get only from Rivven 0.0.22; refer to a cluster without SCRAM".to_owned());
     }
     reasons
 }

@@ -48,13 +48,8 @@ pub(crate) async fn admin_broker(
     brokers: u32,
     keys: Option<&AuthKeys>,
 ) -> Option<(BrokerAddress, String)> {
-    let credentials = running_credentials(
-        &observer.caches,
-        &observer.reader,
-        cluster,
-        keys.and_then(|keys| keys.login.as_ref()),
-    )
-    .await;
+    let credentials =
+        running_credentials(observer, cluster, keys.and_then(|keys| keys.login.as_ref())).await;
     let running = |ordinal| {
         let pod = broker_pod(&observer.caches, cluster, ordinal)?;
         Some((

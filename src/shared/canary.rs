@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::brokers::{broker_address, broker_pod};
 use super::credentials::running_credentials;
 use crate::api::RivvenCluster;
-use crate::broker::CanaryTopic;
+use crate::broker::{CanaryTopic, Login};
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
@@ -44,12 +44,13 @@ pub(crate) fn has_reason(cluster: &RivvenCluster, reasons: &[Reason]) -> bool {
         .any(|reason| reported == Some(reason.as_str()))
 }
 
-/// Returns the canary topic on the running broker. Returns `None` if clients must log in, because
-/// the operator's user may lack the permission to produce.
+/// Returns the canary topic on the running broker. Returns `None` if the broker itself checks logins,
+/// because the operator's user may lack the permission to produce.
 pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Option<CanaryTopic> {
     let key = ObjectKey::of(cluster);
-    let credentials = running_credentials(&observer.caches, &observer.reader, key, None).await;
-    let pod = broker_pod(&observer.caches, key, 0).filter(|_| credentials.logins.is_empty())?;
+    let credentials = running_credentials(observer, key, None).await;
+    let pod = broker_pod(&observer.caches, key, 0)
+        .filter(|_| credentials.logins.iter().all(Login::is_for_proxy))?;
     Some(CanaryTopic {
         brokers: observer.brokers.clone(),
         address: broker_address(&observer.settings, key, 0, &credentials),

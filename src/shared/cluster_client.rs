@@ -1,13 +1,16 @@
-//! What the pods of backups and restores take from their cluster: scheduling and TLS.
+//! What the pods of backups and restores take from their cluster: scheduling, TLS and a login.
 
 use serde_json::{Value, json};
 
 use super::accepted_spec::accepted_spec;
+use super::access::logins::password_key;
+use super::access::state::needs_login;
 use super::archive_job::{run_beside_follower, set_env};
 use super::certificate::served_tls;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::metadata;
 use crate::k8s::pod_spec;
 use crate::names;
 use crate::observer::Observer;
@@ -18,6 +21,7 @@ const TLS_DIR: &str = "/etc/rivven-tls";
 pub(crate) fn add_to_pod(
     observer: &Observer,
     (namespace, name): (&str, &str),
+    login: &str,
     own: &Scheduling,
     archive: &Destination,
     pod: &mut Value,
@@ -70,6 +74,10 @@ pub(crate) fn add_to_pod(
         "RIVVEN_BACKUP_CLUSTER_NAME",
         &format!("{namespace}/{name}"),
     );
+    if needs_login(&observer.caches, key) {
+        let volume = pod_spec::login_volume(&names::access_secret(name), &password_key(login));
+        pod_spec::add_login(pod, login, volume);
+    }
     let tls = served_tls(&observer.caches, key, &spec.tls);
     if !tls.enabled {
         return;
@@ -92,5 +100,16 @@ pub(crate) fn add_to_pod(
     if secret.is_some() {
         set_env(pod, "RIVVEN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
         set_env(pod, "RIVVEN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));
+    }
+}
+
+/// Has an unfinished Job replaced when logins are turned on or off, because its pods would never connect.
+pub(crate) fn replace_with_login(job: &mut Value) {
+    let volumes = job["spec"]["template"]["spec"]
+        .get("volumes")
+        .and_then(Value::as_array);
+    if volumes.is_some_and(|all| all.iter().any(|it| it["name"] == "login")) {
+        let source = &mut job["metadata"]["annotations"][names::SOURCE];
+        *source = json!(metadata::hash(&[source.to_string().as_bytes(), b"login"]));
     }
 }

@@ -4,8 +4,9 @@ use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::{Reason, topic as fsm};
 
+use super::access::tenants::is_withheld;
 use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus};
-use crate::broker::capabilities::ANNOTATION;
+use crate::broker::capabilities::{ANNOTATION, capabilities_of};
 use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::{Scope, describe_scope};
@@ -108,4 +109,21 @@ pub(crate) fn allows(cluster: &RivvenCluster, namespace: &str) -> bool {
     let allowed = |name: &String| name == namespace || name == names::EVERY_NAMESPACE;
     cluster.namespace().as_deref() == Some(namespace)
         || cluster.spec.allowed_namespaces.iter().any(allowed)
+}
+
+/// Returns whether a `RivvenTopic` in `namespace` may manage this topic of a cluster.
+pub(crate) fn may_manage(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    namespace: &str,
+    topic: &str,
+) -> bool {
+    allows(cluster, namespace) && !is_withheld(caches, cluster, namespace, topic)
+}
+
+/// Returns whether the brokers themselves check logins, so that the operator cannot generate one.
+pub(crate) fn has_own_users(cluster: &RivvenCluster) -> bool {
+    let (spec, declared) = (&cluster.spec, cluster.annotations().get(ANNOTATION));
+    let broker = capabilities_of(spec.release(), spec.replicas, declared.map(String::as_str));
+    spec.users().is_some() && broker.is_ok_and(|broker| broker.auth)
 }

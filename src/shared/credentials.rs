@@ -6,15 +6,16 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::json;
 
+use super::access::state;
 use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret, served_tls};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Login, Tls};
-use crate::k8s::caches::Caches;
 use crate::k8s::compare;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
+use crate::observer::Observer;
 
 /// The TLS configuration and the logins for broker connections.
 #[derive(Default)]
@@ -70,17 +71,20 @@ pub(crate) async fn read_users(
 /// Returns the credentials for brokers that run with `spec`. `previous` is the login from before
 /// the Secret changed, which is needed because brokers read their users only at startup.
 pub(crate) async fn credentials_for(
-    caches: &Caches,
-    reader: &Reader,
+    observer: &Observer,
     cluster: ObjectKey<'_>,
     spec: &RivvenClusterSpec,
     previous: Option<&Login>,
 ) -> Credentials {
+    let Observer { caches, reader, .. } = observer;
     let tls = client_tls(reader, cluster, &served_tls(caches, cluster, &spec.tls)).await;
-    let Some(secret) = spec.users() else {
+    let by_proxy = proxy_login(observer, cluster).await;
+    let by_broker =
+        |_: &&str| by_proxy.is_empty() && state::accepted_auth(caches, cluster).is_none();
+    let Some(secret) = spec.users().filter(by_broker) else {
         return Credentials {
             tls,
-            logins: Vec::new(),
+            logins: by_proxy,
         };
     };
     let current = read_users(reader, cluster.namespace, secret)
@@ -94,11 +98,11 @@ pub(crate) async fn credentials_for(
 
 /// Returns the credentials for the accepted spec of a cluster.
 pub(crate) async fn running_credentials(
-    caches: &Caches,
-    reader: &Reader,
+    observer: &Observer,
     cluster: ObjectKey<'_>,
     previous: Option<&Login>,
 ) -> Credentials {
+    let Observer { caches, reader, .. } = observer;
     let spec = || {
         let set = caches
             .stateful_sets
@@ -123,13 +127,41 @@ pub(crate) async fn running_credentials(
         .ok()
     };
     if let Some(spec) = spec() {
-        return credentials_for(caches, reader, cluster, &spec, previous).await;
+        return credentials_for(observer, cluster, &spec, previous).await;
     }
     let tls = served_tls(caches, cluster, &TlsSpec::default());
     Credentials {
         tls: Box::pin(client_tls(reader, cluster, &tls)).await,
-        logins: Vec::new(),
+        logins: proxy_login(observer, cluster).await,
     }
+}
+
+/// Returns the operator's login, if the running proxy asks for one.
+async fn proxy_login(observer: &Observer, cluster: ObjectKey<'_>) -> Vec<Login> {
+    if !state::needs_login(&observer.caches, cluster) {
+        return Vec::new();
+    }
+    let access = state::current(observer, cluster).await;
+    let known = access.confirmed.as_ref().or(access.written.as_ref());
+    Vec::from_iter(known.map(|it| it.operator.clone()))
+}
+
+/// Reads one key of a user's Secret, from the read cache if it is recent.
+pub(crate) async fn read_text(
+    reader: &Reader,
+    namespace: &str,
+    name: &str,
+    key: &str,
+) -> Result<String, String> {
+    let entry = Key::shared(namespace, format!("key {key} of Secret {name}"));
+    if let Some(text) = reader.cache.newer_than(&entry, SECRET_MAX_AGE) {
+        return Ok(text);
+    }
+    let secret = read_secret(reader, namespace, name).await;
+    let text = text(&secret.map_err(|error| error.message())?, key)
+        .ok_or_else(|| format!("Secret {name} has no text under the key {key}"))?;
+    reader.cache.insert(entry, text.clone(), text.len());
+    Ok(text)
 }
 
 /// Returns the value of a key, unless it is blank or not UTF-8.

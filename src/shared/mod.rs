@@ -2,6 +2,7 @@
 //! another.
 
 pub(crate) mod accepted_spec;
+pub(crate) mod access;
 pub(crate) mod acls;
 pub(crate) mod archive;
 pub(crate) mod archive_job;

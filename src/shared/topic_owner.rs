@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::topic as fsm;
 
-use super::cluster_ref::{allows, may_refer};
+use super::cluster_ref::may_manage;
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
 use crate::k8s::pod;
@@ -14,7 +14,12 @@ use crate::names;
 /// may still refer to the cluster, and has no older duplicate.
 pub(crate) fn manages_topic(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
     is_claimed_on(topic, cluster)
-        && allows(cluster, &topic.namespace().unwrap_or_default())
+        && may_manage(
+            caches,
+            cluster,
+            &topic.namespace().unwrap_or_default(),
+            &topic.topic_name(),
+        )
         && older_duplicate(caches, topic).is_none()
 }
 
@@ -59,12 +64,10 @@ fn duplicates(caches: &Caches, topic: &RivvenTopic) -> Vec<RivvenTopic> {
         .filter(|other| other.metadata.deletion_timestamp.is_none() && key(other) == target)
         // An object that may not refer to the cluster manages none of its topics.
         .filter(|other| {
-            may_refer(
-                caches,
-                &target.0,
-                &target.1,
-                &other.namespace().unwrap_or_default(),
-            )
+            let namespace = other.namespace().unwrap_or_default();
+            caches.is_cluster(&target.0, &target.1, |it| {
+                may_manage(caches, it, &namespace, &target.2)
+            })
         })
         .collect()
 }

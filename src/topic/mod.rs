@@ -6,12 +6,13 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
+use rivven_fsm::access::{TopicRules, report_withheld};
 use rivven_fsm::retention::report_holds;
-use rivven_fsm::topic::{Step, decide};
+use rivven_fsm::topic::{Acls, Step, decide};
 use rivven_fsm::{Cause, Decision, Kind};
 
 use self::execute::topic_step;
-use self::observe::{TopicView, observe_topic};
+use self::observe::{TopicView, observe_topic, proxy_rules, withheld};
 use crate::api::RivvenTopic;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
@@ -24,6 +25,9 @@ pub(crate) struct Observed {
     view: TopicView,
     /// Why retention waits for a backup, or no longer can.
     hold: Option<Cause>,
+    /// Why its namespace may not use the topic's name.
+    withheld: Option<Cause>,
+    rules: Option<TopicRules>,
 }
 
 impl Reconciler for RivvenTopic {
@@ -46,11 +50,21 @@ impl Reconciler for RivvenTopic {
         let topic = Some(view.observation.requested.topic.as_str());
         let hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
             .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now()));
-        Ok(Observed { view, hold })
+        Ok(Observed {
+            withheld: withheld(&observer.caches, self),
+            rules: proxy_rules(observer, self).filter(|_| view.observation.acls != Acls::None),
+            view,
+            hold,
+        })
     }
 
-    fn decide(&self, Observed { view, hold }: &Observed, now: DateTime<Utc>) -> Decision<Step> {
-        report_holds(decide(&view.observation, now), hold.as_ref())
+    fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
+        let decision = decide(&observed.view.observation, now);
+        let mut decision = report_withheld(decision, observed.withheld.as_ref());
+        if let Some(rules) = &observed.rules {
+            decision = rules.report(decision);
+        }
+        report_holds(decision, observed.hold.as_ref())
     }
 
     fn new_status(

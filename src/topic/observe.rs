@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{Resource, ResourceExt};
+use rivven_fsm::access::TopicRules;
 use rivven_fsm::topic::{self as fsm, Acls};
+use rivven_fsm::{Cause, Reason};
 
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Token, TopicState, capabilities_of};
@@ -15,10 +17,11 @@ use crate::k8s::ownership::has_finalizer;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::access::{state, tenants, topics};
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
-use crate::shared::cluster_ref::{resolve_cluster, unreadable_scopes};
-use crate::shared::topic_owner::{older_duplicate, successor};
+use crate::shared::cluster_ref::{allows, resolve_cluster, unreadable_scopes};
+use crate::shared::topic_owner::{manages_topic, older_duplicate, successor};
 use crate::shared::{acls, canary, rebuild};
 
 /// The observed state of a topic, and the data that its steps need.
@@ -54,7 +57,10 @@ pub(crate) async fn observe_topic(
     let reference = &topic.spec.cluster_ref;
     let namespace = topic.namespace().unwrap_or_default();
     let (cluster_ns, cluster_name) = reference.target(&namespace);
-    let cluster = resolve_cluster(&observer.caches, &namespace, reference);
+    let cluster = match withheld(&observer.caches, topic) {
+        Some(_) => fsm::Cluster::NotAllowed,
+        None => resolve_cluster(&observer.caches, &namespace, reference),
+    };
     let ready = ready_cluster(observer, cluster_ns, cluster_name, &cluster).await;
     let is_valid = requested.problems.is_empty() && older.is_none();
     let (reported, state) = match &ready {
@@ -242,6 +248,37 @@ fn is_adoptable(caches: &Caches, cluster_ns: &str, cluster: &str, topic: &str) -
     named.is_none_or(|named| named.split(',').any(|name| name.trim() == topic))
 }
 
+/// Returns the refusal of a topic whose name the cluster does not give to its namespace.
+pub(super) fn withheld(caches: &Caches, topic: &RivvenTopic) -> Option<Cause> {
+    let (namespace, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
+    let (cluster_ns, cluster) = topic.spec.cluster_ref.target(namespace);
+    let found = caches.clusters.get(cluster_ns, cluster)?;
+    let cluster = found.0.as_ref().ok().filter(|it| allows(it, namespace))?;
+    tenants::is_withheld(caches, cluster, namespace, &name)
+        .then(|| tenants::refusal(cluster, namespace, "topic", &name))
+}
+
+/// Returns the state of a topic's ACLs, if it has some and a proxy checks logins. The state of that
+/// proxy must have been read.
+pub(crate) fn proxy_rules(observer: &Observer, topic: &RivvenTopic) -> Option<TopicRules> {
+    if topic.spec.acls.is_empty() {
+        return None;
+    }
+    let (cluster_ns, cluster) = topic
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(topic).namespace);
+    let found = observer.caches.clusters.get(cluster_ns, cluster)?;
+    let cluster = found.0.as_ref().ok()?;
+    let access = state::remembered(observer, ObjectKey::of(cluster).uid)?;
+    let mut rules = topics::observe(&access, cluster, topic);
+    if !manages_topic(&observer.caches, topic, cluster) {
+        let message = "the rules apply once this object has created or adopted its topic";
+        rules.refusal = Some(Cause::new(Reason::AclsNotWritten, message));
+    }
+    Some(rules)
+}
+
 /// Returns the state of a topic's ACLs. Its cluster must be Ready.
 pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
     let own = topic.namespace().unwrap_or_default();
@@ -279,6 +316,12 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
                 .get(broker::capabilities::ANNOTATION)
                 .map(String::as_str);
             let caps = capabilities_of(version, cluster.spec.replicas, annotation);
+            if caps
+                .as_ref()
+                .is_ok_and(|caps| !caps.acls && cluster.spec.proxy_can_inspect(*caps))
+            {
+                return Acls::Anybody;
+            }
             match (caps.is_ok_and(|caps| caps.acls), cluster.spec.auth.enabled) {
                 (false, _) => Acls::NotSupported,
                 (true, false) => Acls::Anybody,

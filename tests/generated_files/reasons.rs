@@ -75,10 +75,11 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "TLS and access",
-        "AclsNotWritten AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
+        "AccessNotApplied AclsNotWritten AuditMode AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
          CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
-         EnforcementUnknown ExternalAddressPending LoginRefused NotSupportedByBroker \
-         OpenToAllNamespaces OpenToOutside TlsSwitchRefused TokenRefused TooManyAcls",
+         EnforcementUnknown ExternalAddressPending LoginRefused NameNotAllowed NotSupportedByBroker \
+         OpenToAllNamespaces OpenToOutside PasswordRotating RulesOff TlsSwitchRefused TokenRefused \
+         TooManyAcls WaitingForProxy",
     ),
     (
         "Clustering and scaling",

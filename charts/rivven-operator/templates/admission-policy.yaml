@@ -23,7 +23,7 @@ spec:
       - apiGroups: [rivven.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
-        resources: [rivvenbackups, rivvenclusters, rivvenconnects, rivvenrestores, rivventopics]
+        resources: [rivvenbackups, rivvenclusters, rivvenconnects, rivvenrestores, rivventopics, rivvenusers]
       - apiGroups: ["", apps, batch, cert-manager.io, monitoring.coreos.com, networking.k8s.io, policy]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
@@ -109,6 +109,7 @@ spec:
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
             by.kind == 'RivvenConnect' && (o.metadata.name + '-').startsWith('rivven-connect-' + by.name + '-') ||
             by.kind == 'RivvenBackup' && o.metadata.name == 'rivven-backup-' + by.name ||
+            by.kind == 'RivvenUser' && variables.kind == 'secrets' && o.metadata.name == 'rivven-' + by.name + '-user' ||
             by.kind == 'RivvenRestore' && o.metadata.name == 'rivven-restore-' + by.name)))
       message: the operator may write only objects that a custom resource of Rivven controls and that are named after it
     - expression: >-
@@ -123,6 +124,14 @@ spec:
         request.name.matches('^rivven-.+-[0-9]+$') && variables.objects.all(o, request.subResource == 'eviction' ||
           has(o.metadata.labels) && 'rivven.io/cluster' in o.metadata.labels)
       message: the operator may stop only pods of brokers
+    - expression: >-
+        variables.kind != 'pods' || request.operation != 'UPDATE' || request.?subResource.orValue('') != '' ||
+        object.spec == oldObject.spec && object.metadata.labels == oldObject.metadata.labels &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        variables.objects.all(o, o.metadata.?annotations.orValue({}).all(key, key == 'rivven.io/access-refreshed-at' ||
+          object.metadata.?annotations[?key] == oldObject.metadata.?annotations[?key]))
+      message: the operator may change only the annotation rivven.io/access-refreshed-at of a pod
     - expression: request.resource.group != 'events.k8s.io' || object.regarding.apiVersion.startsWith('rivven.io/')
       message: the operator may write only Events about its custom resources
     - expression: >-

@@ -2,8 +2,8 @@
 {{- if and .Values.crds.enabled .Values.crds.roles }}
 {{- $change := list "create" "update" "patch" "delete" "deletecollection" }}
 {{- $roles := list
-  (dict "name" "view" "resources" (list "rivvenbackups" "rivvenclusters" "rivvenconnects" "rivvenrestores" "rivventopics") "verbs" (list "get" "list" "watch"))
-  (dict "name" "edit" "resources" (list "rivvenbackups" "rivvenconnects" "rivvenconnects/scale" "rivvenrestores" "rivventopics") "verbs" $change)
+  (dict "name" "view" "resources" (list "rivvenbackups" "rivvenclusters" "rivvenconnects" "rivvenrestores" "rivventopics" "rivvenusers") "verbs" (list "get" "list" "watch"))
+  (dict "name" "edit" "resources" (list "rivvenbackups" "rivvenconnects" "rivvenconnects/scale" "rivvenrestores" "rivventopics" "rivvenusers") "verbs" $change)
   (dict "name" "admin" "resources" (list "rivvenclusters" "rivvenclusters/scale") "verbs" $change)
 }}
 {{- range $roles }}

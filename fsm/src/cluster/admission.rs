@@ -163,7 +163,7 @@ fn broker_cannot_authenticate(c: &Candidate) -> Option<String> {
     }
     (c.requested.auth && !c.capabilities.auth).then(|| {
         format!(
-            "Rivven {} has no way to create a user: set auth.enabled to false; SCRAM needs 0.1.0 or later",
+            "Rivven {} has no way to create a user, and the proxy checks logins for version 0.0.22 only: set version to that, or auth.enabled to false",
             c.requested.version
         )
     })

@@ -302,7 +302,7 @@ fn acls_applied(decision: Decision<Step>, observed: &Observation) -> Decision<St
         Acls::Anybody => (
             ConditionStatus::False,
             Reason::AuthenticationOff,
-            "the cluster does not authenticate clients, so access rules have no effect: set auth.enabled of the RivvenCluster",
+            "the cluster does not check logins, so access rules have no effect: set auth.enabled and auth.rbac.enabled of the RivvenCluster",
         ),
         Acls::Missing => (
             ConditionStatus::False,

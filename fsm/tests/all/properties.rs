@@ -643,6 +643,7 @@ fn every_transition_is_listed_once_and_every_phase_is_reachable() {
         // Backups and restores run as Jobs, which are never scaled or upgraded.
         let expected: &[Phase] = match kind {
             Kind::Backup | Kind::Restore => &[Phase::Scaling, Phase::Upgrading],
+            Kind::User => &[Phase::Scaling],
             Kind::Cluster | Kind::Connect | Kind::Topic => &[],
         };
         assert_eq!(never, expected, "{kind}: what cannot be reached");

@@ -20,6 +20,8 @@ pub(in crate::broker) struct Session {
     pub(in crate::broker) container_id: String,
     /// The authentication error, if any. The broker is still alive and responds to pings.
     pub(in crate::broker) refusal: Option<Error>,
+    /// The login for the proxy was known when the session was opened.
+    had_proxy_login: bool,
 }
 
 impl Session {
@@ -45,8 +47,11 @@ impl Session {
     ) -> Result<Self, Error> {
         let mut admitted = handshake(&connection).await;
         for login in logins {
-            // Log in only if the broker requires it.
-            if admitted.as_ref().is_err_and(Error::is_unauthorized) {
+            // Log in only if the broker requires it. The proxy answers anybody's handshake.
+            if admitted
+                .as_ref()
+                .map_or_else(Error::is_unauthorized, |()| login.is_for_proxy())
+            {
                 admitted = login.log_in(&connection, container_id).await;
             }
         }
@@ -61,6 +66,7 @@ impl Session {
             connection,
             container_id: container_id.to_owned(),
             refusal,
+            had_proxy_login: logins.iter().any(Login::is_for_proxy),
         })
     }
 
@@ -68,6 +74,7 @@ impl Session {
     pub(super) fn serves(&self, container_id: &str, logins: &[Login]) -> bool {
         self.container_id == container_id
             && !self.connection.is_closed()
+            && (self.had_proxy_login || !logins.iter().any(Login::is_for_proxy))
             && !self.can_retry_login(logins)
     }
 

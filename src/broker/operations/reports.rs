@@ -20,17 +20,23 @@ pub(crate) struct ProxyStatus {
     pub files: String,
     /// The reason why the mounted files are not in use.
     pub error: Option<String>,
+    /// The policy in force, if the proxy checks logins.
+    pub access: Option<rivven_broker_client::access::Status>,
 }
 
 pub(crate) async fn proxy_status(
     brokers: &Brokers,
     address: &BrokerAddress,
 ) -> Result<ProxyStatus, Error> {
-    let ProxyStatus { files, error } =
-        get(brokers, address, "proxy_status", "/proxy/status").await?;
+    let ProxyStatus {
+        files,
+        error,
+        access,
+    } = get(brokers, address, "proxy_status", "/proxy/status").await?;
     Ok(ProxyStatus {
         files: one_line(&files),
         error: error.as_deref().map(one_line),
+        access,
     })
 }
 

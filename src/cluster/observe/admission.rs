@@ -156,11 +156,19 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
             capabilities::ANNOTATION
         ));
     }
-    // The proxy verifies client certificates, so the broker needs no users for them.
+    // The broker needs no users if the proxy verifies client certificates or checks logins.
     let auth = &requested.spec.auth;
-    if requested.has_proxy() && auth.mechanism == Some(AuthMechanism::Mtls) && !auth.rbac.enabled {
+    let by_certificate = auth.mechanism == Some(AuthMechanism::Mtls) && !auth.rbac.enabled;
+    if requested.has_proxy() && by_certificate || requested.proxy_checks_logins() {
         spec.auth = false;
     }
+    let accepted = stored.history.accepted.as_ref();
+    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins());
+    spec.problems.extend(
+        requested
+            .spec
+            .login_problems(requested.capabilities(), has_open_clients),
+    );
     spec.unsupported.extend(stored.unsupported.iter().cloned());
     let clusters = match &stored.history.accepted {
         Some(accepted) => accepted.capabilities().clustering,

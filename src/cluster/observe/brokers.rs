@@ -54,14 +54,7 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     let keys = secret.as_ref().and_then(|secret| secret.keys.as_ref());
     let login = keys.and_then(|keys| keys.login.as_ref());
     let credentials = if serves {
-        credentials_for(
-            &observer.caches,
-            &observer.reader,
-            cluster,
-            &running.spec,
-            login,
-        )
-        .await
+        credentials_for(observer, cluster, &running.spec, login).await
     } else {
         Credentials::default()
     };

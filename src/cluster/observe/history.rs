@@ -98,7 +98,11 @@ impl Revision {
     }
 
     pub(super) fn has_proxy(&self) -> bool {
-        self.spec.tls.enabled && self.capabilities().uses_tls_proxy()
+        self.spec.has_proxy(self.capabilities())
+    }
+
+    pub(super) fn proxy_checks_logins(&self) -> bool {
+        self.spec.proxy_checks_logins(self.capabilities())
     }
 
     /// Returns true for a standalone broker that never replays its write-ahead log.
@@ -145,6 +149,12 @@ impl Revision {
         spec.config.log_retention_hours = newer.config.log_retention_hours;
         spec.config.log_retention_bytes = newer.config.log_retention_bytes;
         spec.network_policy.clone_from(&newer.network_policy);
+        if self.proxy_checks_logins()
+            && newer.proxy_checks_logins(self.capabilities())
+            && spec.auth.mechanism == newer.auth.mechanism
+        {
+            spec.auth.clone_from(&newer.auth);
+        }
         revision
     }
 

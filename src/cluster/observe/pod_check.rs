@@ -22,8 +22,9 @@ use crate::observer::Observer;
 use crate::shared::pod_check::{self, Change};
 
 /// The fields of a spec that can keep its pod from being created, scheduled or started.
-const POD_FIELDS: [&str; 18] = [
+const POD_FIELDS: [&str; 19] = [
     "affinity",
+    "auth",
     "env",
     "image",
     "imagePullPolicy",

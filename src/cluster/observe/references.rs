@@ -37,18 +37,21 @@ pub(super) struct References<'a> {
 pub(super) async fn read_references<'a>(
     reader: &Reader,
     cluster: ObjectKey<'_>,
-    specs: impl IntoIterator<Item = &'a RivvenClusterSpec>,
+    specs: impl IntoIterator<Item = (&'a RivvenClusterSpec, bool)>,
 ) -> References<'a> {
     let mut read = References {
         assume_present: reader.plan_only,
         ..References::default()
     };
-    for spec in specs {
+    for (spec, by_broker) in specs {
         if !read.certificates.iter().any(|(tls, _)| **tls == spec.tls) {
             read.certificates.push((
                 &spec.tls,
                 cached_certificate(reader, cluster, &spec.tls).await,
             ));
+        }
+        if !by_broker {
+            continue;
         }
         if let Some(name) = spec.users().filter(|name| !read.users.contains_key(name)) {
             read.users
@@ -214,7 +217,7 @@ mod tests {
             uid: "u",
         };
         let rules = async |set: Option<&Value>| {
-            read_references(&observer.reader, cluster, [&spec])
+            read_references(&observer.reader, cluster, [(&spec, true)])
                 .await
                 .hashes(set)
         };

@@ -120,7 +120,7 @@ pub(super) async fn read_stored<'a>(
     }
     let requested = with_sidecar_images(requested, &history, &observer.settings);
     if requested.has_proxy() && requested.proxy_image.is_none() && !observer.reader.plan_only {
-        unsupported.push("tls.enabled: this operator does not know the image of the TLS proxy: start it with --backup-image, as its chart does".to_owned());
+        unsupported.push("this operator does not know the image of the proxy, which TLS and logins need: start it with --backup-image, as its chart does".to_owned());
     }
     Ok(Stored {
         cluster,
@@ -280,14 +280,15 @@ impl Stored<'_> {
     }
 
     /// Returns every spec that may be in force after this reconcile.
-    pub(super) fn specs(&self) -> impl Iterator<Item = &RivvenClusterSpec> {
+    /// Each comes with whether its brokers read users and roles themselves.
+    pub(super) fn specs(&self) -> impl Iterator<Item = (&RivvenClusterSpec, bool)> {
         let History {
             accepted, proven, ..
         } = &self.history;
         [Some(&self.requested), accepted.as_ref(), proven.as_ref()]
             .into_iter()
             .flatten()
-            .map(|revision| &revision.spec)
+            .map(|revision| (&revision.spec, !revision.proxy_checks_logins()))
     }
 
     pub(super) fn creates_placeholders(&self) -> bool {

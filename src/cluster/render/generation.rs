@@ -7,13 +7,16 @@
 use serde::{Deserialize, Serialize};
 
 /// The risk of lacking each generation after the first. `None`: not worth a restart of its own.
-const RISKS: [Option<&str>; 3] = [
+const RISKS: [Option<&str>; 4] = [
     Some(
         "acknowledged records can be lost when a broker is killed (SIGKILL, out of memory, lost node)",
     ),
     None,
     Some(
         "the write-ahead log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory",
+    ),
+    Some(
+        "after a restart, the broker can give two idempotent producers one id, and then drops acknowledged records",
     ),
 ];
 
@@ -31,6 +34,8 @@ impl Generation {
     pub const APART: Self = Self(3);
     /// A sidecar keeps the write-ahead log empty.
     pub(crate) const TRIMMED: Self = Self(4);
+    /// The proxy chooses the ids of producers.
+    pub(crate) const INSPECTED: Self = Self(5);
     /// The generation of a new cluster.
     #[allow(clippy::cast_possible_truncation, reason = "a handful")]
     pub const NEWEST: Self = Self(1 + RISKS.len() as u32);

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use rivven_fsm::cluster::Capabilities;
+use serde_json::{Value, json};
 
 use crate::api::RivvenClusterSpec;
 use crate::api::cluster::IpFamilyPolicy;
 use crate::k8s::metadata::Owner;
+use crate::names;
 
 /// The values that the objects are rendered from.
 pub struct Input<'a> {
@@ -44,11 +46,15 @@ pub struct Material {
 }
 
 impl Input<'_> {
-    pub(super) const fn has_proxy(&self) -> bool {
-        self.spec.tls.enabled && self.capabilities.uses_tls_proxy()
+    pub(super) fn has_proxy(&self) -> bool {
+        self.spec.has_proxy(self.capabilities)
     }
 
-    pub(super) const fn broker_serves_tls(&self) -> bool {
+    pub(super) fn proxy_checks_logins(&self) -> bool {
+        self.spec.proxy_checks_logins(self.capabilities)
+    }
+
+    pub(super) fn broker_serves_tls(&self) -> bool {
         self.spec.tls.enabled && !self.has_proxy()
     }
 
@@ -58,6 +64,11 @@ impl Input<'_> {
             Some(IpFamilyPolicy::PreferDualStack) => "[::]",
             _ => "0.0.0.0",
         }
+    }
+
+    pub(super) fn token_variable(&self) -> Value {
+        let key = json!({ "name": names::auth_secret(self.name), "key": names::TOKEN_KEY });
+        json!({ "name": "RIVVEN_CLUSTER_AUTH_TOKEN", "valueFrom": { "secretKeyRef": key } })
     }
 
     pub(crate) fn owner(&self) -> Owner<'_> {

@@ -84,15 +84,15 @@ fn config_map(input: &Input<'_>) -> Value {
         },
         "observability": { "metrics": { "enabled": input.spec.metrics.enabled, "port": input.spec.metrics.port } },
     });
-    let auth = &input.spec.auth;
-    if auth.enabled {
+    let (auth, by_broker) = (&input.spec.auth, !input.proxy_checks_logins());
+    if by_broker && auth.enabled {
         file["auth"] = json!({ "enabled": true, "mechanism": auth.mechanism });
     }
-    if input.spec.users().is_some() {
+    if by_broker && input.spec.users().is_some() {
         file["auth"]["mechanism"] = json!("scram-sha-256");
         file["auth"]["users_file"] = json!(format!("{}/{}", pod::USERS_DIR, names::USERS_KEY));
     }
-    if input.spec.rules().is_some() {
+    if by_broker && input.spec.rules().is_some() {
         file["auth"]["rbac"] = json!({ "enabled": true, "path": pod::RULES_DIR });
     }
     // JSON is valid YAML, and avoids YAML's quoting rules.
@@ -105,6 +105,9 @@ fn config_map(input: &Input<'_>) -> Value {
     let mut metadata = metadata(input, &names::config_map(input.name));
     if input.spec.is_monitored() {
         metadata["annotations"][names::UNWATCHED] = json!(Object::ServiceMonitor.kind());
+    }
+    if !by_broker {
+        metadata["annotations"][names::LOGINS] = json!(json!(auth).to_string());
     }
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
 }

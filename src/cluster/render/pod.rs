@@ -49,11 +49,8 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     });
     let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
     if input.has_proxy() {
-        proxy::add(&mut pod, input);
-        annotations.insert(
-            names::TLS_PROXY.to_owned(),
-            json!(spec.tls.resolved(input.name)).to_string(),
-        );
+        proxy::add(&mut pod, generation, input);
+        annotations.extend(proxy::annotations(input));
     } else if let Some(secret) = spec.tls.secret(input.name) {
         let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": pod_spec::items(&["tls.crt", "tls.key"]) });
         mount(&mut pod, TLS_DIR, json!({ "name": "tls", "secret": only }));
@@ -80,7 +77,8 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
         certificate
             .map(|certificate| (names::CERTIFICATE_HASH.to_owned(), certificate.hash.clone())),
     );
-    if let Some(rules) = spec.rules() {
+    let by_broker = !input.proxy_checks_logins();
+    if let Some(rules) = spec.rules().filter(|_| by_broker) {
         mount(
             &mut pod,
             RULES_DIR,
@@ -93,7 +91,7 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
                 .map(|hash| (names::RULES.to_owned(), hash.clone())),
         );
     }
-    if let Some(secret) = spec.users() {
+    if let Some(secret) = spec.users().filter(|_| by_broker) {
         // Mount only the users file, to keep the operator's login private.
         let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": [{ "key": names::USERS_KEY, "path": names::USERS_KEY }] });
         mount(
@@ -111,7 +109,7 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
     // Brokers do not treat a certificate as a login (per the 0.0.22 source). TLS already rejects
     // clients without one, so no further login is required.
     let by_certificate = spec.auth.enabled && spec.auth.mechanism == Some(AuthMechanism::Mtls);
-    if generation >= Generation::APART && by_certificate {
+    if generation >= Generation::APART && by_certificate && by_broker {
         push(
             &mut pod["containers"][0]["env"],
             json!({ "name": "RIVVEN_NO_REQUIRE_AUTH", "value": "true" }),
@@ -266,10 +264,7 @@ fn environment(input: &Input<'_>) -> Value {
     let bind = |port: u16| format!("{host}:{port}");
     let mut variables: Vec<Value> = vec![
         json!({ "name": "RIVVEN_NODE_ID", "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.name" } } }),
-        json!({
-            "name": "RIVVEN_CLUSTER_AUTH_TOKEN",
-            "valueFrom": { "secretKeyRef": { "name": names::auth_secret(input.name), "key": names::TOKEN_KEY } },
-        }),
+        input.token_variable(),
     ];
     let mut plain: Map<String, Value> = Map::new();
     let mut set = |name: &str, value: String| {
@@ -343,7 +338,7 @@ fn environment(input: &Input<'_>) -> Value {
     }
     // Brokers require a login by default, and a released broker cannot create users, so it would
     // refuse every client without this.
-    if !spec.auth.enabled {
+    if !spec.auth.enabled || input.proxy_checks_logins() {
         set("RIVVEN_NO_REQUIRE_AUTH", "true".to_owned());
     }
     variables.extend(

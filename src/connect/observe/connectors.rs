@@ -26,6 +26,7 @@ pub(super) async fn translate_connectors(
     memory: &Memory,
     connect: &RivvenConnect,
     (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
+    forbidden: &BTreeMap<Connector, Cause>,
     secrets: &Secrets,
     view: &mut ConnectView,
 ) -> BTreeMap<Connector, Translated> {
@@ -54,6 +55,7 @@ pub(super) async fn translate_connectors(
     let (translated, refused) = translate_each(
         connect,
         (&rules, matched),
+        forbidden,
         secrets,
         &observation.placement.runs,
         completed,
@@ -88,6 +90,7 @@ pub(super) async fn translate_connectors(
 async fn translate_each(
     connect: &RivvenConnect,
     (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
+    forbidden: &BTreeMap<Connector, Cause>,
     secrets: &Secrets,
     running: &Runs,
     completed: impl Fn(&Connector) -> bool,
@@ -104,7 +107,9 @@ async fn translate_each(
             }),
         },
     };
+    let permitted = |id| forbidden.get(&id).cloned().map_or(Ok(()), Err);
     let source = |source: &SourceConnector| {
+        permitted(source_id(source))?;
         check_name(&source.topic)?;
         rules.check(&source.topic)?;
         if is_shipped(&spec.image) {
@@ -121,6 +126,7 @@ async fn translate_each(
         )
     };
     let mut sink = |sink: &SinkConnector| {
+        permitted(sink_id(sink))?;
         if rules.replicates && sink.start_time.is_some() && !is_shipped(&spec.image) {
             return Err(Cause::new(
                 Reason::NotSupportedByOperator,

@@ -7,6 +7,7 @@ mod connectors;
 mod groups;
 mod issuer;
 mod leftovers;
+mod login;
 mod matching;
 mod objects;
 mod rollout;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Phase;
+use rivven_fsm::access::Confirmation;
 use rivven_fsm::connect::rollout::Rollout;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
 use rivven_fsm::topic::Cluster;
@@ -39,6 +41,7 @@ use self::secrets::{
 use self::topics::list_topics;
 use self::view::{enabled_connectors, sink_id};
 use self::workers::{Existing, cached_workers, live_workers, may_run, observe_workers, running};
+use super::render::login::{FORWARDER_ADDRESS, Login, PASSWORD_KEY};
 use super::render::translate::{self, Translated};
 use super::render::{self};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
@@ -52,7 +55,7 @@ use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::observer::{Observer, Settings};
-use crate::shared::cluster_ref::resolve_cluster;
+use crate::shared::cluster_ref::{has_own_users, resolve_cluster};
 use crate::shared::retention;
 pub use view::ConnectView;
 pub use view::WorkerSecret;
@@ -220,16 +223,15 @@ fn initial_view(
         losses: render::risks::losses(spec),
         risks: None,
         shared_groups: fsm::SharedGroups::default(),
+        login: Confirmation::Confirmed,
     }
 }
 
-/// Refuses a cluster that requires a login: the released worker's source has no setting for one.
+/// Refuses a cluster for which the operator cannot generate a login.
 fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec) -> Vec<String> {
     let cluster_ns = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
-    let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, |c| {
-        c.spec.users().is_some()
-    });
-    let why = "clusterRef: the brokers require a login (auth.mechanism: scram), which workers do not support; refer to a cluster without SCRAM";
+    let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, has_own_users);
+    let why = "clusterRef: the brokers require a login (auth.mechanism: scram), which workers get only from Rivven 0.0.22; refer to a cluster without SCRAM";
     needs_login.then(|| why.to_owned()).into_iter().collect()
 }
 
@@ -285,10 +287,10 @@ async fn add_desired(
         &mut view.observation.prerequisites,
     )
     .await?;
-    let topics = match topics {
-        Ok(topics) => topics,
+    let (topics, access) = match (topics, Box::pin(login::observe(observer, connect)).await) {
+        (Ok(topics), Ok(access)) => (topics, access),
         // Without the list, patterns cannot be expanded nor topics checked, so nothing changes.
-        Err(why) => {
+        (Err(why), _) | (_, Err(why)) => {
             view.observation.topics = Topics::Unknown { why };
             return Ok(());
         }
@@ -306,6 +308,7 @@ async fn add_desired(
         &observer.memory,
         connect,
         (&topics, &matched),
+        &access.forbidden,
         secrets,
         view,
     )
@@ -331,6 +334,7 @@ async fn add_desired(
         observer,
         connect,
         certificates.as_ref(),
+        access.login.as_ref(),
         &translated,
         &noted,
         view,
@@ -346,28 +350,26 @@ async fn render_connect(
     observer: &Observer,
     connect: &RivvenConnect,
     certificates: Option<&BTreeSet<String>>,
+    login: Option<&Login>,
     translated: &BTreeMap<Connector, Translated>,
     noted: &BTreeSet<Object>,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
     let (key, spec) = (ObjectKey::of(connect), &connect.spec);
     let (cluster_ns, cluster) = spec.cluster_ref.target(key.namespace);
-    let service = names::client_service(cluster);
-    let broker = format!(
-        "{service}.{cluster_ns}.svc.{}:{}",
-        observer.settings.domain,
-        names::CLIENT_PORT
-    );
+    let broker = names::client_address(cluster, cluster_ns, &observer.settings.domain);
+    let (address, tls) = match login {
+        Some(login) if login.forwarder.is_some() => (FORWARDER_ADDRESS, None),
+        _ => (&*broker, certificates),
+    };
     let mut files = BTreeMap::new();
     for run in view.observation.placement.runs.clone() {
-        files.extend(render::files(
-            spec,
-            &broker,
-            certificates,
-            &[run].into(),
-            translated,
-        ));
+        files.extend(render::files(spec, address, tls, &[run].into(), translated));
         yield_now().await;
+    }
+    for file in files.values_mut() {
+        let password = login.map(|it| (PASSWORD_KEY.to_owned(), it.password.clone()));
+        file.variables.extend(password);
     }
     let secrets = worker_secrets(&observer.reader, key, &files, view).await?;
     let emptied = emptied_secrets(&observer.reader, key, &files, noted, view).await?;
@@ -398,6 +400,9 @@ async fn render_connect(
     let mut workers = BTreeMap::new();
     for (index, file) in &files {
         workers.extend(render::worker_objects(&input, *index, file));
+        if let Some((login, worker)) = login.zip(workers.get_mut(&Object::Worker(*index))) {
+            login.add(worker, &broker, certificates);
+        }
         yield_now().await;
     }
     view.desired = render::with_shared_objects(&input, workers);

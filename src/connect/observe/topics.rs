@@ -18,7 +18,7 @@ use crate::observer::Observer;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::canary;
-use crate::shared::cluster_ref::{may_refer, unreadable_scopes};
+use crate::shared::cluster_ref::{may_manage, unreadable_scopes};
 
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
@@ -77,11 +77,13 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
             .topics
             .get(namespace, name)
             .and_then(|found| found.at_least_outline());
-        let refers = found.is_some_and(|found| {
+        found.is_some_and(|found| {
             found.metadata.deletion_timestamp.is_none()
                 && found.spec.cluster_ref.target(namespace) == (cluster_ns, cluster)
-        });
-        refers && may_refer(caches, cluster_ns, cluster, namespace)
+                && caches.is_cluster(cluster_ns, cluster, |it| {
+                    may_manage(caches, it, namespace, &found.topic_name())
+                })
+        })
     };
     let owner = |topic: &str| {
         caches

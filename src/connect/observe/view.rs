@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_fsm::access::Confirmation;
 use rivven_fsm::connect::rollout::Rollout;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Role, SharedGroups};
 use rivven_fsm::{Cause, Reason};
@@ -46,6 +47,8 @@ pub struct ConnectView {
     /// The sinks that are about to lose records to retention.
     pub(crate) risks: Option<Cause>,
     pub(crate) shared_groups: SharedGroups,
+    /// Whether the proxy has the workers' login and rights.
+    pub(crate) login: Confirmation,
 }
 
 /// The desired content of a worker's Secret.

@@ -2,6 +2,7 @@
 
 pub(super) mod image;
 mod input;
+pub(super) mod login;
 mod pod;
 pub(crate) mod risks;
 mod tables;

@@ -6,22 +6,14 @@ use serde_json::{Map, Value, json};
 use super::image::{USE_SHIPPED, is_released, is_shipped};
 use crate::api::connectors::{SourceConnector, Table};
 
-pub(super) fn of(source: &SourceConnector) -> &[Table] {
-    match (&source.postgres_cdc, &source.mysql_cdc) {
-        (Some(cdc), _) if source.tables.is_empty() => &cdc.tables,
-        (_, Some(cdc)) if source.tables.is_empty() => &cdc.tables,
-        _ => &source.tables,
-    }
-}
-
 pub(super) fn hide_columns(source: &SourceConnector) -> bool {
     let hides = |table: &Table| !table.columns.is_empty() || !table.column_masks.is_empty();
-    of(source).iter().any(hides)
+    source.captured_tables().iter().any(hides)
 }
 
 /// Returns the entries of the source's `config`.
 pub(super) fn config(source: &SourceConnector, image: &str) -> Result<Map<String, Value>, String> {
-    let (tables, mut config) = (of(source), Map::new());
+    let (tables, mut config) = (source.captured_tables(), Map::new());
     let key = match source.connector.as_str() {
         _ if tables.is_empty() => return Ok(config),
         "postgres-cdc" => "tables",

@@ -304,7 +304,7 @@ fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
         .is_some_and(|mode| mode != SnapshotMode::Never);
     let lacks = [
         (
-            !tables::of(source).iter().all(is_exact) || free("include_tables"),
+            !source.captured_tables().iter().all(is_exact) || free("include_tables"),
             "tables: the released worker (0.0.22) publishes nothing for a table without its schema, with a pattern, or in config.include_tables; list each table in tables, with its exact name and schema",
         ),
         (

@@ -25,7 +25,9 @@ use self::cache::AnyCache;
 pub use self::cache::Cache;
 use self::packed::Packed;
 use self::progress::Progress;
-use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic};
+use crate::api::{
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
+};
 
 /// An index of `RivvenTopic` objects by cluster and topic, which avoids scanning thousands. Callers
 /// check the objects themselves, so a stale entry is harmless.
@@ -101,6 +103,7 @@ pub struct Caches {
     pub connects: Cache<DeserializeGuard<RivvenConnect>>,
     pub backups: Cache<DeserializeGuard<RivvenBackup>>,
     pub restores: Cache<DeserializeGuard<RivvenRestore>>,
+    pub users: Cache<DeserializeGuard<RivvenUser>>,
     pub stateful_sets: Cache<StatefulSet>,
     pub deployments: Cache<Deployment>,
     pub jobs: Cache<Job>,
@@ -122,6 +125,7 @@ impl Caches {
             self.connects.uids(),
             self.backups.uids(),
             self.restores.uids(),
+            self.users.uids(),
         ];
         uids.into_iter().flatten().collect()
     }

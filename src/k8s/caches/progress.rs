@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// its last error. The watcher backs off for up to a minute, and then waits for a response.
 const RECOVERY: Duration = Duration::from_mins(3);
 
-/// Kinds that the CRDs and RBAC of an earlier release lack. Only backups and restores need them.
-const OPTIONAL: [&str; 3] = ["RivvenBackup", "RivvenRestore", "CronJob"];
+/// Kinds that the CRDs and RBAC of an earlier release lack. The other kinds work without them.
+const OPTIONAL: [&str; 4] = ["RivvenBackup", "RivvenRestore", "RivvenUser", "CronJob"];
 
 /// A namespace, or all of them.
 pub type Scope = Option<String>;

@@ -176,6 +176,7 @@ pub(crate) fn served() -> Vec<Kind> {
         ("rivvenconnects", "RivvenConnect"),
         ("rivvenrestores", "RivvenRestore"),
         ("rivventopics", "RivvenTopic"),
+        ("rivvenusers", "RivvenUser"),
     ];
     built_in
         .chain(

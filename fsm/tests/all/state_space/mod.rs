@@ -118,5 +118,5 @@ fn malformed_spec_is_reported_from_every_phase() {
         }
     }
     println!("malformed: states visited: {visited}");
-    assert_eq!(visited, 40);
+    assert_eq!(visited, 48);
 }

@@ -1,0 +1,191 @@
+//! Decides how a cluster's logins and access rules reach its proxy, and reports how far they are.
+
+use std::time::Duration;
+
+use crate::decision::{ConditionType, Decision};
+use crate::phase::Kind;
+use crate::reason::{Cause, Reason};
+use crate::warning::{Warning, mention};
+
+/// The shortest and the longest pause before the proxy is asked again.
+const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// A change waits this long for the proxy to confirm the previous one. Otherwise a stream of changes
+/// would keep the proxy behind, and nothing would ever be confirmed.
+const BATCH: Duration = Duration::from_secs(3);
+/// The kubelet refreshes a mounted Secret within 90 seconds, even if nobody asks it to.
+const OVERDUE: Duration = Duration::from_mins(2);
+
+/// What the proxy reports about the policy in the Secret.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Proxy {
+    /// No proxy that checks logins runs. The next one starts with the Secret.
+    #[default]
+    Absent,
+    Unreachable,
+    Behind,
+    Current,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    WriteSecret,
+    /// Changes an annotation of the pod, so that the kubelet refreshes its mounted Secrets at once.
+    RefreshPod,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The Secret has the desired policy.
+    pub is_written: bool,
+    pub proxy: Proxy,
+    /// The time since the Secret was written or the proxy was last current.
+    pub waited: Duration,
+    /// The time since the pod was last refreshed for this policy.
+    pub refreshed: Option<Duration>,
+}
+
+impl Delivery {
+    /// Returns the next step, and when to look again unless a watch reports the next change.
+    pub fn decide(&self) -> (Option<Step>, Option<Duration>) {
+        let pause = (self.waited / 4).clamp(POLL.0, POLL.1);
+        let is_batching = self.proxy == Proxy::Behind && self.waited < BATCH;
+        if !self.is_written && !is_batching {
+            return (Some(Step::WriteSecret), Some(POLL.0 / 4));
+        }
+        match self.proxy {
+            Proxy::Absent | Proxy::Current => (None, None),
+            Proxy::Unreachable => (None, Some(pause)),
+            // Repeated, because the kubelet may see the annotation before the new Secret.
+            Proxy::Behind => {
+                let is_due = self.refreshed.is_none_or(|ago| ago >= pause * 4);
+                (is_due.then_some(Step::RefreshPod), Some(pause))
+            }
+        }
+    }
+
+    /// Whether the proxy should have confirmed the policy by now.
+    pub fn is_overdue(&self) -> bool {
+        matches!(self.proxy, Proxy::Behind | Proxy::Unreachable) && self.waited >= OVERDUE
+    }
+}
+
+/// Whether the proxy has a login, or the rules of a topic, as they are desired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Confirmation {
+    #[default]
+    Pending,
+    /// The policy has no room for them.
+    LeftOut,
+    Confirmed,
+}
+
+impl Confirmation {
+    /// Returns why `what` is not in force.
+    pub(crate) fn obstacle(self, what: &str) -> Option<Cause> {
+        match self {
+            Self::Confirmed => None,
+            Self::Pending => Some(Cause::new(
+                Reason::WaitingForProxy,
+                format!("the broker's proxy has not confirmed {what} yet"),
+            )),
+            Self::LeftOut => Some(Cause::new(
+                Reason::TooManyAcls,
+                format!(
+                    "the cluster's logins and rules exceed 1 MiB, so the operator has left out {what}"
+                ),
+            )),
+        }
+    }
+
+    /// Holds back the steps of a backup, restore or connect until the proxy has its login and rights,
+    /// so that none of its pods is refused.
+    pub fn hold<S>(self, mut decision: Decision<S>) -> Decision<S> {
+        let obstacle = self.obstacle("the login of this object");
+        let Some(cause) = obstacle.filter(|_| !decision.steps.is_empty()) else {
+            return decision;
+        };
+        decision.steps.clear();
+        decision.requeue = Some(POLL.0 * 2);
+        decision.message = format!("{}, but {}", decision.message, cause.message);
+        decision.blocked_by.push(cause.into());
+        decision
+    }
+}
+
+/// The state of a topic's access rules on a cluster whose proxy checks logins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicRules {
+    /// The proxy has confirmed a policy without rules.
+    pub are_off: bool,
+    /// The proxy has confirmed a policy in audit mode.
+    pub are_audited: bool,
+    /// Why some or all of the rules are not sent to the proxy.
+    pub refusal: Option<Cause>,
+    pub confirmation: Confirmation,
+}
+
+impl TopicRules {
+    /// Returns the reason and the message of the condition `AclsApplied`.
+    pub fn cause(&self) -> Cause {
+        if self.are_off {
+            let message = "every client that has logged in may do everything: set auth.rbac.enabled of the RivvenCluster";
+            return Cause::new(Reason::RulesOff, message);
+        }
+        let pending = || self.confirmation.obstacle("the rules of this topic");
+        match self.refusal.clone().or_else(pending) {
+            Some(cause) => cause,
+            None if self.are_audited => Cause::new(Reason::AuditMode, AUDITED),
+            None => Cause::new(Reason::AsWanted, "the broker's proxy enforces the rules"),
+        }
+    }
+
+    pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
+        let Cause { reason, message } = self.cause();
+        let holds = reason == Reason::AsWanted;
+        decision.with_condition(ConditionType::AclsApplied, holds, reason, message)
+    }
+}
+
+const AUDITED: &str = "auth.mode is Audit, so the proxy refuses no request";
+
+/// Reports on a cluster that its proxy refuses nothing, and what keeps its policy from the proxy.
+pub fn report_cluster<S>(
+    mut decision: Decision<S>,
+    is_audited: bool,
+    problems: &[String],
+) -> Decision<S> {
+    if is_audited {
+        let reason = Reason::AuditMode;
+        let message = format!("{AUDITED}. {}", reason.remedy());
+        mention(&mut decision, AUDITED);
+        decision =
+            decision.with_condition(ConditionType::ClientsRestricted, false, reason, message);
+    }
+    let summary = "some logins or rules are not in force; see the condition AccessApplied";
+    Warning::ACCESS_NOT_APPLIED.report_as_reason(decision, summary, problems)
+}
+
+/// Reports a topic whose name its namespace may not use. It was decided like one in a namespace that
+/// the cluster does not allow.
+pub fn report_withheld<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
+    let Some(cause) = cause.filter(|_| decision.reason == Reason::NamespaceNotAllowed) else {
+        return decision;
+    };
+    Decision::waiting(
+        Kind::Topic,
+        Some(decision.phase),
+        decision.phase,
+        cause.clone(),
+    )
+    .with_condition(
+        ConditionType::SpecAccepted,
+        false,
+        cause.reason,
+        &cause.message,
+    )
+}

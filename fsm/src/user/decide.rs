@@ -1,0 +1,185 @@
+//! Decides the next step and the status of a RivvenUser.
+
+use std::time::Duration;
+
+use chrono::{DateTime, SecondsFormat, Utc};
+
+use super::observation::{Observation, Rotation};
+use crate::access::Confirmation;
+use crate::cluster::Presence;
+use crate::decision::{ConditionType, Decision};
+use crate::guard::joined;
+use crate::phase::{Kind, Phase};
+use crate::reason::{Cause, Reason};
+use crate::topic::Cluster;
+
+/// The requeue delay while the user waits for something that no watch reports.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// What the operator may do to a user, one write at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    AddFinalizer,
+    /// Creates or repairs the Secret.
+    Apply,
+    /// Stores the next password beside the current one.
+    StagePassword,
+    /// Makes the next password the current one.
+    PromotePassword,
+    /// Ends the previous password.
+    ExpirePassword,
+    RemoveFinalizer,
+}
+
+impl Step {
+    /// The name in metrics and messages.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::AddFinalizer => "AddFinalizer",
+            Self::Apply => "Apply",
+            Self::StagePassword => "StagePassword",
+            Self::PromotePassword => "PromotePassword",
+            Self::ExpirePassword => "ExpirePassword",
+            Self::RemoveFinalizer => "RemoveFinalizer",
+        }
+    }
+}
+
+/// Decides what to record and what to do next.
+pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+    if observed.deletion {
+        return deletion(observed);
+    }
+    let mut refusals = observed.refusals.clone();
+    let password = observed.password_problem.iter();
+    refusals.extend(password.map(|why| Cause::new(Reason::PrerequisiteMissing, why)));
+    let refusal = joined(&refusals);
+    let decision = match (obstacle(observed), next_step(observed, now), &refusal) {
+        (Some(cause), ..) => waiting(observed, cause),
+        (None, Some(step), _) => act(observed, step),
+        (None, None, Some(refusal)) => waiting(observed, refusal.clone()),
+        (None, None, None) => by_proxy(observed),
+    };
+    let is_accepted = refusal.is_none();
+    let Cause { reason, message } =
+        refusal.unwrap_or_else(|| Cause::new(Reason::Accepted, "the spec is in force"));
+    decision.with_condition(ConditionType::SpecAccepted, is_accepted, reason, message)
+}
+
+/// Returns what keeps the operator from writing the user's Secret. A broker that is down does not, so
+/// that it starts with the current passwords.
+fn obstacle(observed: &Observation) -> Option<Cause> {
+    match &observed.cluster {
+        Cluster::Ready { .. } if !observed.has_logins => {
+            let message = "no proxy checks logins for this cluster: set auth.enabled and auth.mechanism: scram on a RivvenCluster of version 0.0.22";
+            return Some(Cause::new(Reason::AuthenticationOff, message));
+        }
+        Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
+            if observed.has_logins => {}
+        cluster => return Some(cluster.standing("users")),
+    }
+    match &observed.secret {
+        Presence::Foreign { owner } => Some(Cause::new(
+            Reason::NameCollision,
+            format!("the Secret that this user needs belongs to {owner}"),
+        )),
+        secret => secret.obstacle("Secret"),
+    }
+}
+
+fn next_step(observed: &Observation, now: DateTime<Utc>) -> Option<Step> {
+    if !observed.finalizer {
+        return Some(Step::AddFinalizer);
+    }
+    let has_password = observed.password_problem.is_none();
+    match (&observed.secret, observed.rotation) {
+        (Presence::Missing, _) => has_password.then_some(Step::Apply),
+        (Presence::Drifted | Presence::Stale, _) => Some(Step::Apply),
+        _ if observed.previous_until.is_some_and(|end| end <= now) => Some(Step::ExpirePassword),
+        (_, Rotation::Requested) if has_password => Some(Step::StagePassword),
+        // Applications may read the new password at once, so the proxy must have it first.
+        (_, Rotation::Staged) if observed.confirmation == Confirmation::Confirmed => {
+            Some(Step::PromotePassword)
+        }
+        _ => None,
+    }
+}
+
+fn act(observed: &Observation, step: Step) -> Decision<Step> {
+    let rotating = Reason::PasswordRotating;
+    let (reason, message) = match step {
+        Step::AddFinalizer | Step::RemoveFinalizer => (Reason::Applying, "applying the finalizer"),
+        Step::Apply => (Reason::Applying, "applying the Secret"),
+        Step::StagePassword => (rotating, "the next password is being sent to the proxy"),
+        Step::PromotePassword => (rotating, "the new password is being written to the Secret"),
+        Step::ExpirePassword => (rotating, "the previous password is being revoked"),
+    };
+    Decision::standing(
+        Kind::User,
+        observed.recorded,
+        changing(observed),
+        reason,
+        message,
+    )
+    .with_steps([step])
+    .look_again_in(Duration::ZERO)
+}
+
+fn by_proxy(observed: &Observation) -> Decision<Step> {
+    let (recorded, login) = (observed.recorded, &observed.login);
+    let obstacle = observed
+        .confirmation
+        .obstacle(&format!("the login {login}"));
+    match (&observed.cluster, obstacle) {
+        (Cluster::Ready { .. } | Cluster::NotReady { .. }, None) => {
+            let previous = observed.previous_until.map_or_else(String::new, |end| {
+                let end = end.to_rfc3339_opts(SecondsFormat::Secs, true);
+                format!("; its previous password is valid until {end}")
+            });
+            let message = format!("the proxy has confirmed the login {login}{previous}");
+            Decision::standing(
+                Kind::User,
+                recorded,
+                Phase::Ready,
+                Reason::AsWanted,
+                message,
+            )
+        }
+        (Cluster::Ready { .. }, Some(cause)) if observed.confirmation == Confirmation::Pending => {
+            Decision::waiting(Kind::User, recorded, changing(observed), cause)
+        }
+        (Cluster::Ready { .. }, Some(cause)) => waiting(observed, cause),
+        (cluster, _) => waiting(observed, cluster.standing("users")),
+    }
+}
+
+/// The object stays until its login is revoked, so that `kubectl delete` returns only then.
+fn deletion(observed: &Observation) -> Decision<Step> {
+    let (recorded, phase, login) = (observed.recorded, Phase::Terminating, &observed.login);
+    let obstacle = match &observed.cluster {
+        Cluster::Missing | Cluster::Terminating => None,
+        Cluster::Unknown { .. } => Some(observed.cluster.standing("users")),
+        _ if !observed.has_logins => None,
+        _ => (observed.confirmation).obstacle(&format!("the revocation of the login {login}")),
+    };
+    if let Some(cause) = obstacle {
+        return Decision::waiting(Kind::User, recorded, phase, cause).look_again_in(RETRY);
+    }
+    let message = format!("the login {login} is revoked");
+    Decision::standing(Kind::User, recorded, phase, Reason::Deleting, message)
+        .with_steps(observed.finalizer.then_some(Step::RemoveFinalizer))
+}
+
+fn changing(observed: &Observation) -> Phase {
+    if observed.recorded.is_some_and(Phase::has_served) {
+        Phase::Upgrading
+    } else {
+        Phase::Provisioning
+    }
+}
+
+fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
+    let phase = observed.cluster.waiting_phase(observed.recorded);
+    Decision::waiting(Kind::User, observed.recorded, phase, cause).look_again_in(RETRY)
+}

@@ -1,0 +1,7 @@
+//! The state machine of a RivvenUser.
+
+mod decide;
+mod observation;
+
+pub use decide::{Step, decide};
+pub use observation::{Observation, Rotation};

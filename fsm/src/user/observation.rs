@@ -1,0 +1,67 @@
+//! What was observed of a user, as plain values.
+
+use chrono::{DateTime, Utc};
+
+use crate::access::Confirmation;
+use crate::cluster::Presence;
+use crate::phase::Phase;
+use crate::reason::Cause;
+use crate::topic::Cluster;
+
+/// How far a change of the password is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rotation {
+    None,
+    /// The annotation or the followed Secret asks for another password.
+    Requested,
+    /// The user's Secret has the next password beside the current one.
+    Staged,
+}
+
+/// The input of `decide`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Observation {
+    /// `status.phase`
+    pub recorded: Option<Phase>,
+    pub deletion: bool,
+    pub finalizer: bool,
+    pub login: String,
+    pub cluster: Cluster,
+    /// The cluster's proxy checks logins, or will after its next restart.
+    pub has_logins: bool,
+    /// The groups and roles that the user does not get. The rest of the spec is in force.
+    pub refusals: Vec<Cause>,
+    /// Why the password in `passwordSecretRef` cannot be used.
+    pub password_problem: Option<String>,
+    /// The user's own Secret.
+    pub secret: Presence,
+    pub rotation: Rotation,
+    /// When the previous password ends, if there is one.
+    pub previous_until: Option<DateTime<Utc>>,
+    /// Whether the proxy has exactly the Secret's passwords and the spec's rights. During a deletion,
+    /// whether it has dropped the login.
+    pub confirmation: Confirmation,
+}
+
+impl Observation {
+    /// The observation of a new user on a cluster without logins.
+    pub const fn new(login: String, cluster: Cluster) -> Self {
+        Self {
+            recorded: None,
+            deletion: false,
+            finalizer: false,
+            login,
+            cluster,
+            has_logins: false,
+            refusals: Vec::new(),
+            password_problem: None,
+            secret: Presence::Missing,
+            rotation: Rotation::None,
+            previous_until: None,
+            confirmation: Confirmation::Pending,
+        }
+    }
+}

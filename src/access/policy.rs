@@ -1,0 +1,274 @@
+//! Collects the logins and the topics' rules of a cluster from the caches.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kube::Resource;
+use kube::core::DeserializeGuard;
+use rivven_broker_client::access::{Grants, Policy, User};
+use rivven_broker_client::scram::Verifier;
+use tokio::task::yield_now;
+
+use super::files::ImportedUsers;
+use crate::api::{RivvenCluster, RivvenTopic, RivvenUser};
+use crate::k8s::caches::Cache;
+use crate::k8s::caches::progress::describe_scope;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::secret::Texts;
+use crate::memory::Access;
+use crate::names;
+use crate::observer::Observer;
+use crate::reconcile::Reconciler;
+use crate::shared::access::logins::{self, Client, ROUNDS};
+use crate::shared::access::roles::{ROLES_KEY, Roles};
+use crate::shared::access::state::{OPERATOR, SEED_KEY, password};
+use crate::shared::access::{tenants, topics};
+use crate::shared::acls::drop_largest;
+use crate::shared::cluster_ref::{allows, unreadable_scopes};
+use crate::shared::topic_owner::manages_topic;
+
+/// The capacity of a Secret, less the policy's settings and the operator's login.
+const ROOM: usize = (1 << 20) - 1024;
+
+/// Logins or topics by name, each with the namespace that it comes from.
+type Entries<T> = BTreeMap<String, (String, T)>;
+
+pub(super) struct Collector<'a> {
+    observer: &'a Observer,
+    cluster: &'a RivvenCluster,
+    key: ObjectKey<'a>,
+    /// The written policy, for what cannot be observed now.
+    before: &'a Policy,
+    seed: &'a str,
+    /// The Secret's keys besides the policy.
+    data: Texts,
+    users: Entries<User>,
+    topics: Entries<Grants>,
+    problems: Vec<String>,
+}
+
+impl<'a> Collector<'a> {
+    pub(super) fn new(
+        observer: &'a Observer,
+        cluster: &'a RivvenCluster,
+        before: &'a Policy,
+        seed: &'a str,
+        data: Texts,
+    ) -> Self {
+        Self {
+            observer,
+            cluster,
+            key: ObjectKey::of(cluster),
+            before,
+            seed,
+            data,
+            users: Entries::new(),
+            topics: Entries::new(),
+            problems: Vec::new(),
+        }
+    }
+
+    pub(super) async fn add_logins(&mut self) {
+        let caches = &self.observer.caches;
+        let roles = Roles::of(&self.data);
+        self.add_imported(&roles);
+        for found in self.referring(&caches.users, "") {
+            if let Ok(user) = &found.0 {
+                self.add_user(user, &roles);
+            }
+            yield_now().await;
+        }
+        self.add_clients(&caches.backups).await;
+        self.add_clients(&caches.restores).await;
+        self.add_clients(&caches.connects).await;
+    }
+
+    fn add_imported(&mut self, roles: &Roles) {
+        let text = self.data.get(names::USERS_KEY);
+        let file = text.and_then(|text| ImportedUsers::parse(text).ok());
+        let mut unknown = None;
+        for (login, imported) in file.unwrap_or_default().users {
+            let mut user = logins::with_own_group(&login);
+            user.passwords.push(imported.password_hash);
+            for role in &imported.roles {
+                if !roles.assign(role, &mut user) {
+                    unknown = Some(format!(
+                        "auth.scramSecretName: user {login:.63} has the unknown role {role:.63}"
+                    ));
+                }
+            }
+            self.users
+                .insert(login, (self.key.namespace.to_owned(), user));
+        }
+        self.problems.extend(unknown);
+    }
+
+    fn add_user(&mut self, object: &RivvenUser, roles: &Roles) {
+        let (key, login) = (ObjectKey::of(object), logins::of_user(object));
+        if object.metadata.deletion_timestamp.is_some() {
+            return;
+        }
+        let mut user = logins::user_rights(object, self.cluster, roles).0;
+        // Until this process has read the user's Secret, the written passwords stay valid.
+        let read = self.observer.memory.get(key.uid, |it| it.passwords.clone());
+        user.passwords = read.unwrap_or_else(|| self.written(&login, &logins::salt(key.uid)));
+        // An imported user of this name stays until the object has a password.
+        if !user.passwords.is_empty() {
+            self.users.insert(login, (key.namespace.to_owned(), user));
+        }
+    }
+
+    async fn add_clients<K: Client + Reconciler>(&mut self, cache: &Cache<DeserializeGuard<K>>) {
+        for found in self.referring(cache, K::PREFIX) {
+            let Ok(object) = &found.0 else { continue };
+            let Some(mut user) = object.rights(self.cluster) else {
+                continue;
+            };
+            let (key, login) = (ObjectKey::of(object), object.login());
+            user.passwords = self.generated(&login, key.uid);
+            if K::MOUNTS_PASSWORD {
+                let password = password(self.seed, &login, key.uid);
+                self.data.insert(logins::password_key(&login), password);
+            }
+            self.users.insert(login, (key.namespace.to_owned(), user));
+            yield_now().await;
+        }
+    }
+
+    /// Returns the objects of a kind that may use the cluster. Where they cannot be read, it keeps
+    /// their written logins, which have this prefix.
+    fn referring<K: Reconciler>(
+        &mut self,
+        cache: &Cache<DeserializeGuard<K>>,
+        prefix: &str,
+    ) -> Vec<Arc<DeserializeGuard<K>>> {
+        let (cluster, key) = (self.cluster, self.key);
+        for scope in self.unreadable::<K>() {
+            for (login, user) in &self.before.users {
+                let (kind, name) = login.split_once(':').unwrap_or(("", login));
+                let namespace = name.split_once('.').map_or(key.namespace, |it| it.0);
+                let is_unread = scope.as_ref().is_none_or(|only| only == namespace);
+                if kind == prefix && is_unread && allows(cluster, namespace) {
+                    let entry = self.users.entry(login.clone());
+                    entry.or_insert_with(|| (namespace.to_owned(), user.clone()));
+                }
+            }
+        }
+        let refers = |object: &K| {
+            object.cluster() == Some((key.namespace, key.name))
+                && allows(cluster, ObjectKey::of(object).namespace)
+        };
+        cache.select_all(|found| found.0.as_ref().is_ok_and(refers))
+    }
+
+    fn unreadable<K: Resource<DynamicType = ()>>(&mut self) -> Vec<Option<String>> {
+        let scopes =
+            unreadable_scopes::<K>(&self.observer.caches, self.key.namespace, self.key.name);
+        self.problems.extend(scopes.first().map(|scope| {
+            let (kind, place) = (K::kind(&()), describe_scope(scope));
+            format!("the operator cannot read {kind} objects in {place}, so their rights stay as they are")
+        }));
+        scopes
+    }
+
+    /// Returns the written passwords of a login, unless they were another object's.
+    fn written(&self, login: &str, salt: &[u8]) -> Vec<Verifier> {
+        let all = self
+            .before
+            .users
+            .get(login)
+            .into_iter()
+            .flat_map(|it| &it.passwords);
+        all.filter(|it| it.salt == salt).cloned().collect()
+    }
+
+    /// Hashes a generated password, unless the written policy has its hash.
+    fn generated(&self, login: &str, uid: &str) -> Vec<Verifier> {
+        let salt = &logins::generated_salt(self.seed, login, uid);
+        let hash = || Verifier::new(&password(self.seed, login, uid), salt, ROUNDS);
+        vec![self.written(login, salt).pop().unwrap_or_else(hash)]
+    }
+
+    /// A topic's rules apply even if the rest of its spec is refused, so that nothing delays a revocation.
+    pub(super) async fn add_topics(&mut self) {
+        let (caches, cluster, key) = (&self.observer.caches, self.cluster, self.key);
+        for scope in self.unreadable::<RivvenTopic>() {
+            let namespace = scope.as_deref().unwrap_or(key.namespace);
+            for (name, grants) in &self.before.topics {
+                if tenants::is_given(cluster, namespace, name) {
+                    self.topics
+                        .insert(name.clone(), (namespace.to_owned(), grants.clone()));
+                }
+            }
+        }
+        for (namespace, name) in caches.topic_names.of(Some((key.namespace, key.name))) {
+            yield_now().await;
+            let Some(found) = caches.topics.get(&namespace, &name) else {
+                continue;
+            };
+            let topic = found.unpack().ok();
+            let grants = topic.as_ref().map(|it| topics::grants(&it.spec.acls));
+            let Some(topic) = topic.or_else(|| found.outline()) else {
+                continue;
+            };
+            let name = topic.topic_name();
+            if tenants::is_given(cluster, &namespace, &name)
+                && manages_topic(caches, &topic, cluster)
+            {
+                // A malformed object keeps its written rules.
+                let grants = grants.or_else(|| self.before.topics.get(&name).cloned());
+                match grants.filter(|it| !it.is_empty()) {
+                    Some(grants) => self.topics.insert(name, (namespace, grants)),
+                    None => self.topics.remove(&name),
+                };
+            }
+        }
+    }
+
+    /// Fills the policy with what fits, records the rest, and returns the Secret's other keys.
+    pub(super) fn finish(mut self, policy: &mut Policy, access: &mut Access) -> Texts {
+        self.data.retain(|key, _| {
+            [SEED_KEY, ROLES_KEY, names::USERS_KEY].contains(&key.as_str())
+                || self.users.contains_key(&key.replacen('.', ":", 1))
+        });
+        let mut sizes = BTreeMap::<&str, Vec<_>>::new();
+        for (namespace, entry) in measure("user", &self.users).chain(measure("topic", &self.topics))
+        {
+            sizes.entry(namespace).or_default().push(entry);
+        }
+        let room = ROOM.saturating_sub(self.data.values().map(String::len).sum());
+        access.left_out = drop_largest(sizes.into_values(), room)
+            .1
+            .into_iter()
+            .collect();
+        if let Some(first) = access.left_out.first() {
+            let count = access.left_out.len();
+            self.problems.push(format!("the logins and rules exceed 1 MiB, so the operator has left out {count} of them, such as {first}"));
+        }
+
+        let mut operator = User::default();
+        (operator.admin, operator.passwords) = (true, self.generated(OPERATOR, ""));
+        policy.users = kept("user", self.users, access);
+        policy.users.insert(OPERATOR.to_owned(), operator);
+        policy.topics = kept("topic", self.topics, access);
+        access.problems.extend(self.problems);
+        self.data
+    }
+}
+
+/// Yields the namespace of each entry, its size in the policy, and `KIND:NAME`.
+fn measure<'a>(
+    kind: &'a str,
+    entries: &'a Entries<impl serde::Serialize>,
+) -> impl Iterator<Item = (&'a str, (usize, String))> {
+    entries.iter().map(move |(name, (namespace, entry))| {
+        let bytes = serde_json::to_vec(&(name, entry)).map_or(0, |it| it.len());
+        (namespace.as_str(), (bytes, format!("{kind}:{name}")))
+    })
+}
+
+fn kept<T>(kind: &str, mut entries: Entries<T>, access: &Access) -> BTreeMap<String, T> {
+    entries.retain(|name, _| !access.left_out.contains(&format!("{kind}:{name}")));
+    let entries = entries.into_iter();
+    entries.map(|(name, (_, entry))| (name, entry)).collect()
+}

@@ -1,0 +1,88 @@
+//! What a cluster's spec asks of the proxy in front of a released broker.
+
+use rivven_fsm::cluster::Capabilities;
+use rivven_fsm::pattern::matches;
+
+use super::cluster::RivvenClusterSpec;
+use super::security::{AuthMechanism, RbacSpec};
+use crate::broker::capabilities::proxy_knows_protocol;
+
+impl RivvenClusterSpec {
+    /// Returns true if the broker's pod has a proxy.
+    pub(crate) fn has_proxy(&self, broker: Capabilities) -> bool {
+        self.tls.enabled && broker.uses_tls_proxy()
+            || self.requests_proxy() && self.proxy_can_inspect(broker)
+            || self.proxy_checks_logins(broker)
+    }
+
+    pub(crate) fn requests_proxy(&self) -> bool {
+        self.sidecars.as_ref().is_some_and(|it| it.proxy_enabled)
+    }
+
+    /// Returns true if a proxy could decode the requests to this broker.
+    pub(crate) fn proxy_can_inspect(&self, broker: Capabilities) -> bool {
+        broker.uses_tls_proxy() && !broker.auth && proxy_knows_protocol(self.release())
+    }
+
+    /// Mutual TLS without rules needs no logins: every certificate may do everything.
+    pub(crate) fn proxy_checks_logins(&self, broker: Capabilities) -> bool {
+        let needs_logins = match self.auth.mechanism {
+            Some(AuthMechanism::Scram) => true,
+            Some(AuthMechanism::Mtls) => self.auth.rbac.enabled,
+            Some(AuthMechanism::Token) | None => false,
+        };
+        self.auth.enabled && needs_logins && self.proxy_can_inspect(broker)
+    }
+
+    /// Returns what is wrong with `auth` for this broker. `has_open_clients`: the broker already runs,
+    /// and no proxy checks its logins.
+    pub(crate) fn login_problems(
+        &self,
+        broker: Capabilities,
+        has_open_clients: bool,
+    ) -> Vec<String> {
+        let (auth, by_proxy) = (&self.auth, self.proxy_checks_logins(broker));
+        let by_broker = auth.enabled && broker.auth;
+        let is_scram = auth.mechanism == Some(AuthMechanism::Scram);
+        let problems = [
+            // Earlier releases refused such a spec, so this also keeps an upgrade from applying it.
+            (
+                by_proxy && has_open_clients && auth.mode.is_none(),
+                "auth.mode: this cluster is running, and its clients would be locked out; set it to Audit until they log in, or to Enforce to refuse them now",
+            ),
+            (
+                auth.enabled && auth.is_audited() && !by_proxy,
+                "auth.mode: Audit needs Rivven 0.0.22, and mechanism scram or rbac.enabled; remove it",
+            ),
+            (
+                by_broker && !auth.rbac.names.is_empty(),
+                "auth.rbac.names: needs Rivven 0.0.22; remove it",
+            ),
+            (
+                by_broker && is_scram && auth.scram_secret_name.is_none(),
+                "auth.mechanism: scram needs auth.scramSecretName, because this broker version checks logins itself",
+            ),
+            (
+                by_broker && auth.rbac.enabled && auth.rbac.config_map_name.is_none(),
+                "auth.rbac: needs auth.rbac.configMapName, because this broker version checks logins itself",
+            ),
+            (
+                self.requests_proxy() && !self.proxy_can_inspect(broker),
+                "sidecars.proxyEnabled: the proxy knows the protocol of Rivven 0.0.22 only; remove it",
+            ),
+        ];
+        let found = problems.into_iter().filter(|(is_wrong, _)| *is_wrong);
+        found.map(|(_, problem)| problem.to_owned()).collect()
+    }
+}
+
+impl RbacSpec {
+    /// Returns true if another namespace may use this name, or every name that this pattern matches.
+    pub(crate) fn gives(&self, namespace: &str, name: &str) -> bool {
+        // Only a `*` of the given pattern can match a `*` of `name`.
+        match self.names.get(namespace) {
+            Some(given) => given.iter().any(|pattern| matches(pattern, name)),
+            None => matches(&format!("{namespace}.*"), name),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! `RivvenUser`.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{CustomResource, KubeSchema};
+use serde::{Deserialize, Serialize};
+
+use super::common::{BlockedBy, ClusterRef, Phase, defaults};
+
+/// A login for the clients of a RivvenCluster.
+#[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[kube(
+    group = "rivven.io",
+    version = "v1alpha1",
+    kind = "RivvenUser",
+    doc = "A login for the clients of a RivvenCluster. The operator writes it to the Secret `rivven-NAME-user`.",
+    namespaced,
+    status = "RivvenUserStatus",
+    shortname = "rvu",
+    category = "rivven",
+    derive = "PartialEq",
+    printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
+    printcolumn(name = "Login", type_ = "string", json_path = ".status.username"),
+    printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
+    validation = Rule::new("!self.metadata.name.contains('.') && self.metadata.name.size() <= 63").message("metadata.name must have no dot and at most 63 characters: in a login, a dot follows the namespace")
+)]
+#[x_kube(
+    validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef cannot change: create another RivvenUser")
+)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RivvenUserSpec {
+    /// The cluster. In its namespace the login is the name of this object, and elsewhere
+    /// `NAMESPACE.NAME`.
+    pub cluster_ref: ClusterRef,
+    /// A password of your own. A change of it starts a rotation. Default: a generated password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_secret_ref: Option<PasswordRef>,
+    /// How long the previous password stays valid after a rotation. Set it to 0 to revoke that
+    /// password now.
+    #[serde(default = "rotation_grace_seconds")]
+    pub rotation_grace_seconds: u32,
+    /// The consumer groups that the user may join. `*` matches any text. Default: the group that is
+    /// named like the login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 100), inner(length(min = 1, max = 255)))]
+    pub groups: Option<Vec<String>>,
+    /// `admin`, `producer`, `consumer`, `read-only`, or roles from the cluster's
+    /// `auth.rbac.configMapName`. Only users in the cluster's namespace can have roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    pub roles: Vec<String>,
+}
+
+/// A key of a Secret in the same namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[non_exhaustive]
+pub struct PasswordRef {
+    /// Name of the Secret.
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
+    )]
+    pub name: String,
+    /// Key of the password. Line breaks at the end of its value are ignored.
+    #[serde(default = "password_key")]
+    #[schemars(length(min = 1, max = 253))]
+    pub key: String,
+}
+
+defaults! {
+    rotation_grace_seconds: u32 = 86_400_u32;
+    password_key: String = "password";
+}
+
+/// The observed state of a user.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RivvenUserStatus {
+    /// The lifecycle phase of the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
+    /// Machine-readable reason for the phase.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Human-readable explanation of the phase.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The generation of the spec that this status describes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The login. Access rules name it as `user:LOGIN`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    /// The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once it exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_name: Option<String>,
+    /// Current conditions: see docs/reference/conditions.md.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
+    pub conditions: Vec<Condition>,
+    /// What the operator waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_by: Vec<BlockedBy>,
+}

@@ -1,0 +1,66 @@
+//! The access rules of a topic, as the proxy gets them.
+
+use rivven_broker_client::access::{EVERYBODY, Grants, Mode, Right};
+use rivven_fsm::access::TopicRules;
+use rivven_fsm::{Cause, Reason};
+
+use super::tenants;
+use crate::api::topic::{AclOperation, TopicAcl};
+use crate::api::{RivvenCluster, RivvenTopic};
+use crate::k8s::key::ObjectKey;
+use crate::memory::Access;
+
+/// Returns the rights by login.
+pub(crate) fn grants(acls: &[TopicAcl]) -> Grants {
+    let mut grants = Grants::new();
+    for acl in acls {
+        if let Some(login) = login(&acl.principal) {
+            let rights = acl.operations.iter().copied().flat_map(rights);
+            grants.entry(login.to_owned()).or_default().extend(rights);
+        }
+    }
+    grants
+}
+
+/// Also accepts Kafka's spelling, `User:`.
+fn login(principal: &str) -> Option<&str> {
+    let login = match principal.split_once(':') {
+        Some(("user" | "User", login)) => login,
+        _ => return (principal == EVERYBODY).then_some(principal),
+    };
+    (login == EVERYBODY || !login.is_empty() && !login.contains('*')).then_some(login)
+}
+
+const fn rights(operation: AclOperation) -> &'static [Right] {
+    match operation {
+        AclOperation::Read => &[Right::Read],
+        AclOperation::Write => &[Right::Write],
+        AclOperation::Create => &[Right::Create],
+        AclOperation::Delete => &[Right::Delete],
+        AclOperation::Alter => &[Right::Alter],
+        AclOperation::Describe => &[Right::Describe],
+        AclOperation::All => Right::ALL,
+    }
+}
+
+/// Compares the rules with the last confirmed policy. With the newest one, each change of any topic
+/// would change the status of all.
+pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTopic) -> TopicRules {
+    let (namespace, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
+    let (acls, mut rules) = (&topic.spec.acls, TopicRules::default());
+    let policy = access.confirmed.as_ref().map(|it| &it.policy);
+    rules.are_off = policy.is_some_and(|it| !it.rules);
+    rules.are_audited = policy.is_some_and(|it| it.mode == Mode::Audit);
+    rules.refusal = if tenants::is_given(cluster, namespace, &name) {
+        let wrong = acls.iter().find(|acl| login(&acl.principal).is_none());
+        wrong.map(|TopicAcl { principal, .. }| {
+            let message = format!("acls: the principal {principal:?} has no effect; write user:LOGIN, or * for every login");
+            Cause::new(Reason::InvalidSpec, message)
+        })
+    } else {
+        Some(tenants::refusal(cluster, namespace, "topic", &name))
+    };
+    let is_confirmed = policy.and_then(|it| it.topics.get(&name)) == Some(&grants(acls));
+    rules.confirmation = access.confirmation(&format!("topic:{name}"), is_confirmed);
+    rules
+}

@@ -1,0 +1,60 @@
+//! Reconciles a `RivvenUser`. It writes the user's Secret; `crate::access` sends the login to the proxy.
+
+mod execute;
+mod observe;
+mod secret;
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::user::{Step, decide};
+use rivven_fsm::{Decision, Kind};
+
+use self::observe::UserView;
+use crate::api::{BlockedBy, RivvenUser, RivvenUserStatus};
+use crate::k8s::error::ObserveError;
+use crate::k8s::write::error::StepResult;
+use crate::k8s::write::status::new_conditions;
+use crate::names;
+use crate::reconcile::{Context, Pass, Reconciler};
+
+impl Reconciler for RivvenUser {
+    const KIND: Kind = Kind::User;
+    const OWNER_LABEL: Option<&str> = None;
+    type Observed = UserView;
+    type Step = Step;
+
+    fn cluster(&self) -> Option<(&str, &str)> {
+        let namespace = self.metadata.namespace.as_deref()?;
+        Some(self.spec.cluster_ref.target(namespace))
+    }
+
+    async fn observe(&self, ctx: &Context, _: Pass) -> Result<UserView, ObserveError> {
+        observe::observe(ctx, self).await
+    }
+
+    fn decide(&self, view: &UserView, now: DateTime<Utc>) -> Decision<Step> {
+        decide(&view.observation, now)
+    }
+
+    fn new_status(
+        &self,
+        view: &UserView,
+        decision: &Decision<Step>,
+        now: DateTime<Utc>,
+    ) -> Self::Status {
+        RivvenUserStatus {
+            phase: Some(decision.phase.into()),
+            reason: Some(decision.reason.as_str().to_owned()),
+            message: Some(decision.message.clone()),
+            observed_generation: self.metadata.generation,
+            username: Some(view.observation.login.clone()),
+            secret_name: (view.passwords.as_ref()).map(|_| names::user_secret(&self.name_any())),
+            conditions: new_conditions(self, decision, now),
+            blocked_by: BlockedBy::list(&decision.blocked_by),
+        }
+    }
+
+    async fn execute(&mut self, ctx: &Context, view: &UserView, step: &Step) -> StepResult {
+        execute::step(ctx, self, view, *step).await
+    }
+}

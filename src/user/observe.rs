@@ -1,0 +1,227 @@
+//! Observes a user: its Secret, the password that it follows, and what the proxy has confirmed.
+
+use std::sync::Arc;
+
+use chrono::TimeDelta;
+use kube::ResourceExt;
+use rivven_broker_client::scram::Verifier;
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::topic::Cluster;
+use rivven_fsm::user::{Observation, Rotation};
+use serde_json::Value;
+
+use super::secret::{self, Passwords};
+use crate::api::{RivvenCluster, RivvenUser};
+use crate::k8s::changes::name_of;
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{compare_object, has_finalizer, is_foreign};
+use crate::k8s::read_cache::memory_of;
+use crate::k8s::secret::{Texts, texts, without_data};
+use crate::k8s::status::CommonStatus;
+use crate::memory::Access;
+use crate::names;
+use crate::observer::Observer;
+use crate::reconcile::Context;
+use crate::shared::access::roles::Roles;
+use crate::shared::access::{logins, state};
+use crate::shared::cluster_ref::resolve_cluster;
+use crate::shared::credentials::read_text;
+
+/// The entry of the user's Secret in the read cache.
+pub(super) const CACHED_SECRET: &str = "Secret";
+/// A login request has at most 4 KiB.
+const MAX_PASSWORD_BYTES: usize = 1024;
+
+pub(crate) struct UserView {
+    pub(super) observation: Observation,
+    /// The live Secret, without its content.
+    pub(super) live: Option<Value>,
+    pub(super) passwords: Option<Passwords>,
+    /// The Secret's keys that say how to connect.
+    pub(super) connection: Texts,
+    /// The password in `passwordSecretRef`.
+    pub(super) followed: Option<String>,
+    /// The current password in the cluster's policy, which outlives a deleted Secret.
+    pub(super) in_use: Option<Verifier>,
+}
+
+struct LiveSecret {
+    object: Value,
+    data: Texts,
+    passwords: Option<Passwords>,
+}
+
+pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView, ObserveError> {
+    let (caches, key) = (&ctx.observer.caches, ObjectKey::of(user));
+    let reference = &user.spec.cluster_ref;
+    let mut observation = Observation::new(
+        logins::of_user(user),
+        resolve_cluster(caches, key.namespace, reference),
+    );
+    observation.recorded = user.phase();
+    observation.deletion = user.metadata.deletion_timestamp.is_some();
+    observation.finalizer = has_finalizer(user);
+    let mut view = UserView {
+        observation,
+        live: None,
+        passwords: None,
+        connection: Texts::new(),
+        followed: None,
+        in_use: None,
+    };
+    let (namespace, name) = reference.target(key.namespace);
+    let found = caches.clusters.get(namespace, name);
+    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
+    let Some(cluster) = cluster.filter(|it| state::has_logins(caches, ObjectKey::of(*it))) else {
+        return Ok(view);
+    };
+    let access = state::current(&ctx.observer, ObjectKey::of(cluster)).await;
+    let seen = &mut view.observation;
+    seen.has_logins = true;
+    if seen.deletion {
+        if access.has_revoked(&seen.login, &logins::salt(key.uid)) {
+            seen.confirmation = Confirmation::Confirmed;
+        } else {
+            ctx.access_inputs.send(name_of(&cluster.metadata));
+        }
+    } else if seen.cluster != Cluster::NotAllowed {
+        view.connection = connection(&ctx.observer, ObjectKey::of(cluster), &seen.login);
+        add_followed(&ctx.observer, user, &mut view).await;
+        add_secret(ctx, user, &mut view).await?;
+        add_proxy(ctx, user, (cluster, &access), &mut view);
+    }
+    Ok(view)
+}
+
+fn connection(observer: &Observer, cluster: ObjectKey<'_>, login: &str) -> Texts {
+    let address = names::client_address(cluster.name, cluster.namespace, &observer.settings.domain);
+    let name = names::config_map(cluster.name);
+    let map = observer.caches.config_maps.get(cluster.namespace, &name);
+    let ca = map.and_then(|map| map.data.as_ref()?.get(names::AUTHORITIES_KEY).cloned());
+    let entries = [
+        (names::USERNAME_KEY, login.to_owned()),
+        ("address", address),
+    ];
+    let entries = entries
+        .into_iter()
+        .chain(ca.map(|ca| (names::AUTHORITIES_KEY, ca)));
+    entries.map(|(key, text)| (key.to_owned(), text)).collect()
+}
+
+async fn add_followed(observer: &Observer, user: &RivvenUser, view: &mut UserView) {
+    let Some(source) = &user.spec.password_secret_ref else {
+        return;
+    };
+    let namespace = ObjectKey::of(user).namespace;
+    let why = match read_text(&observer.reader, namespace, &source.name, &source.key).await {
+        Ok(text) if text.len() <= MAX_PASSWORD_BYTES => {
+            view.followed = Some(secret::trimmed(&text).to_owned());
+            return;
+        }
+        Ok(_) => format!("the password has more than {MAX_PASSWORD_BYTES} bytes"),
+        Err(why) => why,
+    };
+    view.observation.password_problem = Some(format!("passwordSecretRef: {why}"));
+}
+
+async fn add_secret(
+    ctx: &Context,
+    user: &RivvenUser,
+    view: &mut UserView,
+) -> Result<(), ObserveError> {
+    let (key, seen) = (ObjectKey::of(user), &mut view.observation);
+    let Some(live) = read_secret(ctx, key).await? else {
+        return Ok(());
+    };
+    (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());
+    let presence = compare_object(
+        &ctx.observer.memory,
+        &secret::object(key),
+        Some(&live.object),
+        key.uid,
+    );
+    seen.secret = match (presence, &live.passwords) {
+        (Presence::Current | Presence::Drifted, None) => Presence::Missing,
+        (Presence::Current, Some(it)) if it.data(&view.connection) != live.data => {
+            Presence::Drifted
+        }
+        (presence, _) => presence,
+    };
+    let Some(passwords) = &live.passwords else {
+        return Ok(());
+    };
+    let request = user.annotations().get(names::ROTATE);
+    let is_requested = match &view.followed {
+        Some(text) => *text != passwords.next.as_ref().unwrap_or(&passwords.current).text,
+        None => request.is_some() && request != passwords.request.as_ref(),
+    };
+    seen.rotation = match &passwords.next {
+        _ if is_requested => Rotation::Requested,
+        Some(_) => Rotation::Staged,
+        None => Rotation::None,
+    };
+    let grace = TimeDelta::seconds(user.spec.rotation_grace_seconds.into());
+    let previous = passwords.previous.as_ref();
+    seen.previous_until =
+        previous.map(|it| it.replaced_at.checked_add_signed(grace).unwrap_or_default());
+    Ok(())
+}
+
+/// Caches the user's own Secret with the hashes of its passwords, which are slow to compute.
+async fn read_secret(
+    ctx: &Context,
+    user: ObjectKey<'_>,
+) -> Result<Option<Arc<LiveSecret>>, ObserveError> {
+    let (reader, entry) = (&ctx.observer.reader, user.cache_key(CACHED_SECRET));
+    if let Some(cached) = reader.cache.get(&entry) {
+        return Ok(Some(cached));
+    }
+    let name = names::user_secret(user.name);
+    let Some(found) = reader.json("Secret", user.namespace, &name).await? else {
+        return Ok(None);
+    };
+    let data = if is_foreign(&found, user.uid) {
+        Texts::new()
+    } else {
+        texts(&found)
+    };
+    let live = Arc::new(LiveSecret {
+        object: without_data(found),
+        passwords: Passwords::parse(&data, user.uid, ctx.now()),
+        data,
+    });
+    if live.passwords.is_some() {
+        let bytes = memory_of(&live.object) + live.data.values().map(String::len).sum::<usize>();
+        reader.cache.insert(entry, Arc::clone(&live), bytes);
+    }
+    Ok(Some(live))
+}
+
+/// Passes the passwords to the access controller, and compares the login with the proxy's.
+fn add_proxy(
+    ctx: &Context,
+    user: &RivvenUser,
+    (cluster, access): (&RivvenCluster, &Access),
+    view: &mut UserView,
+) {
+    let (seen, written) = (&mut view.observation, access.written.as_ref());
+    let roles = written.filter(|_| !user.spec.roles.is_empty());
+    let roles = roles.map(|it| Roles::of(&it.data)).unwrap_or_default();
+    let (mut desired, refusals) = logins::user_rights(user, cluster, &roles);
+    seen.refusals = refusals;
+    let uid = ObjectKey::of(user).uid;
+    let in_use = written.and_then(|it| it.policy.users.get(&seen.login)?.passwords.first());
+    view.in_use = in_use.filter(|it| it.salt == logins::salt(uid)).cloned();
+    let Some(passwords) = &view.passwords else {
+        return;
+    };
+    desired.passwords = passwords.hashes();
+    let memory = &ctx.observer.memory;
+    memory.update(uid, |it| it.passwords = Some(desired.passwords.clone()));
+    seen.confirmation = access.confirms(&seen.login, |confirmed| *confirmed == desired);
+    if written.and_then(|it| it.policy.users.get(&seen.login)) != Some(&desired) {
+        ctx.access_inputs.send(name_of(&cluster.metadata));
+    }
+}

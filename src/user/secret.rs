@@ -1,0 +1,137 @@
+//! The Secret of a user. It has the whole state of a rotation, so that each step is one write.
+
+use chrono::{DateTime, Utc};
+use rivven_broker_client::scram::Verifier;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::api::InheritedMetadata;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::metadata::{self, Owner};
+use crate::k8s::secret::Texts;
+use crate::names;
+use crate::shared::access::logins::{ROUNDS, salt};
+
+const NEXT_KEY: &str = "next-password";
+const STATE_KEY: &str = "rotation.json";
+
+#[derive(Clone)]
+pub(super) struct Password {
+    pub text: String,
+    hash: Verifier,
+}
+
+impl Password {
+    pub(super) fn new(text: &str, uid: &str) -> Self {
+        let text = trimmed(text).to_owned();
+        let hash = Verifier::new(&text, &salt(uid), ROUNDS);
+        Self { text, hash }
+    }
+}
+
+/// `echo` and editors add a line break that nobody means as a part of the password.
+pub(super) fn trimmed(password: &str) -> &str {
+    password.trim_end_matches(['\r', '\n'])
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Previous {
+    pub hash: Verifier,
+    pub replaced_at: DateTime<Utc>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    /// The hash of the password that the operator wrote, to notice an edit.
+    current: Option<Verifier>,
+    previous: Option<Previous>,
+    request: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Passwords {
+    pub current: Password,
+    pub next: Option<Password>,
+    pub previous: Option<Previous>,
+    /// The value of the annotation [`names::ROTATE`] at the last rotation.
+    pub request: Option<String>,
+}
+
+impl Passwords {
+    /// Returns `None` without a password. An edited password counts as a rotation at `now`.
+    pub(super) fn parse(data: &Texts, uid: &str, now: DateTime<Utc>) -> Option<Self> {
+        let password = |key| {
+            let text = data.get(key).filter(|text| !text.trim().is_empty());
+            text.map(|text| Password::new(text, uid))
+        };
+        let state = data
+            .get(STATE_KEY)
+            .and_then(|text| serde_json::from_str(text).ok());
+        let (state, current): (State, _) =
+            (state.unwrap_or_default(), password(names::PASSWORD_KEY)?);
+        let edited = state.current.filter(|hash| *hash != current.hash);
+        let previous = edited.map(|hash| Previous {
+            hash,
+            replaced_at: now,
+        });
+        // A team can write its Secret, and must not choose how much work a login costs the proxy.
+        let is_ours =
+            |it: &Previous| (&it.hash.salt, it.hash.rounds) == (&current.hash.salt, ROUNDS);
+        Some(Self {
+            previous: previous.or(state.previous).filter(is_ours),
+            next: password(NEXT_KEY),
+            request: state.request,
+            current,
+        })
+    }
+
+    pub(super) fn promote(&mut self, now: DateTime<Utc>) {
+        let next = self.next.take();
+        // A followed password may have been changed back meanwhile.
+        if let Some(next) = next.filter(|next| next.text != self.current.text) {
+            let hash = std::mem::replace(&mut self.current, next).hash;
+            self.previous = Some(Previous {
+                hash,
+                replaced_at: now,
+            });
+        }
+    }
+
+    /// Returns the passwords that the proxy must accept, the current one first.
+    pub(super) fn hashes(&self) -> Vec<Verifier> {
+        let next = self.next.as_ref().map(|it| &it.hash);
+        let previous = self.previous.as_ref().map(|it| &it.hash);
+        let all = [Some(&self.current.hash), next, previous];
+        all.into_iter().flatten().cloned().collect()
+    }
+
+    /// Returns the Secret's content: these passwords, and how to connect.
+    pub(super) fn data(&self, connection: &Texts) -> Texts {
+        let state = State {
+            current: Some(self.current.hash.clone()),
+            previous: self.previous.clone(),
+            request: self.request.clone(),
+        };
+        let mut data = connection.clone();
+        data.insert(names::PASSWORD_KEY.to_owned(), self.current.text.clone());
+        data.insert(STATE_KEY.to_owned(), json!(state).to_string());
+        data.extend((self.next.clone()).map(|next| (NEXT_KEY.to_owned(), next.text)));
+        data
+    }
+}
+
+/// Renders the Secret without its content.
+pub(super) fn object(user: ObjectKey<'_>) -> Value {
+    let owner = Owner {
+        kind: "RivvenUser",
+        name: user.name,
+        namespace: user.namespace,
+        uid: user.uid,
+        inherited: &InheritedMetadata::default(),
+    };
+    let (label, operator) = names::MANAGED_BY;
+    let labels = [(label.to_owned(), operator.to_owned())].into();
+    let metadata = metadata::of(&owner, &names::user_secret(user.name), &labels);
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" })
+}

@@ -41,6 +41,11 @@ annotations:
       name: rivvenrestores.rivven.io
       displayName: Restore
       description: A restore of records into a running cluster.
+    - kind: RivvenUser
+      version: v1alpha1
+      name: rivvenusers.rivven.io
+      displayName: User
+      description: A login for the clients of a cluster.
   artifacthub.io/crdsExamples: |
     - apiVersion: rivven.io/v1alpha1
       kind: RivvenCluster

@@ -13,6 +13,9 @@ cluster: {}
 # The cluster's topics: RivvenTopic specs, keyed by name, without clusterRef.
 topics: {}
 
+# The cluster's logins: RivvenUser specs, keyed by name, without clusterRef.
+users: {}
+
 # The cluster's connectors: RivvenConnect specs, keyed by name, without clusterRef.
 # For the worker in the operator's own image, set `image: bundled` in each.
 connects: {}

@@ -915,11 +915,18 @@ spec:
                     description: Require authentication.
                     type: boolean
                   mechanism:
-                    description: "How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`, `scram` needs `scramSecretName`. `token` is refused: the brokers' protocol cannot carry one."
+                    description: "How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`. `token` is refused: the brokers' protocol cannot carry one."
                     enum:
                     - mtls
                     - scram
                     - token
+                    nullable: true
+                    type: string
+                  mode:
+                    description: "What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right. Default: `Enforce`. It must be set to turn on logins for a running cluster."
+                    enum:
+                    - Enforce
+                    - Audit
                     nullable: true
                     type: string
                   rbac:
@@ -928,25 +935,32 @@ spec:
                     properties:
                       configMapName:
                         description: >-
-                          ConfigMap with the rules, mounted at `/etc/rivven-rbac`. Brokers restart one at
-                          a time when its content changes.
+                          ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22) it is
+                          optional. Later versions need it, mount it at `/etc/rivven-rbac`, and restart one
+                          at a time when it changes.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
                       enabled:
-                        description: Enforce rules.
+                        description: Allow only what the `acls` of topics and the groups and roles of users grant.
                         type: boolean
+                      names:
+                        additionalProperties:
+                          items:
+                            type: string
+                          type: array
+                        description: "For each other namespace, the topics and consumer groups that its objects may use. `*` matches any text. Default: `NAMESPACE.*`."
+                        maxProperties: 200
+                        type: object
                     type: object
-                    x-kubernetes-validations:
-                    - message: auth.rbac needs configMapName
-                      rule: "!has(self.enabled) || !self.enabled || has(self.configMapName)"
                   scramSecretName:
                     description: >-
-                      Secret with the broker's user file under `users.yaml`, and the operator's
-                      login, which must be one of those users, under `username` and `password`. A change of
-                      `users.yaml` restarts the brokers one at a time.
+                      Secret with password hashes under `users.yaml`. For a released broker (0.0.22)
+                      it is optional, and adds users to those of RivvenUser objects. Later versions
+                      need it, with the operator's login under `username` and `password`, and restart one
+                      at a time when `users.yaml` changes.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -961,8 +975,6 @@ spec:
                 x-kubernetes-validations:
                 - message: auth.enabled needs a mechanism
                   rule: "!has(self.enabled) || !self.enabled || has(self.mechanism)"
-                - message: auth.mechanism scram needs scramSecretName
-                  rule: "!has(self.mechanism) || self.mechanism != 'scram' || has(self.scramSecretName)"
                 - message: auth.mechanism token needs tokenSecretName
                   rule: "!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)"
                 - message: "auth.rbac needs auth.enabled: rules apply to authenticated clients"
@@ -1720,10 +1732,15 @@ spec:
                 description: The containers that run beside a released broker (0.0.22).
                 nullable: true
                 properties:
+                  proxyEnabled:
+                    description: >-
+                      Run the proxy even without TLS and logins. It gives idempotent producers unique
+                      ids, without which the broker can drop acknowledged records after a restart.
+                    type: boolean
                   tlsProxy:
                     description: >-
-                      The container that terminates TLS. By default it requests 50m CPU and 32Mi of
-                      memory, with a limit of 256Mi.
+                      The proxy, which terminates TLS and checks logins. By default it requests 50m
+                      CPU and 32Mi of memory, with a limit of 256Mi.
                     nullable: true
                     properties:
                       resources:

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Capabilities;
+use rivven_operator::api::security::AuthMode;
 use rivven_operator::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::{capabilities, capabilities_of};
 use rivven_operator::names;
@@ -188,15 +189,11 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
 }
 
 fn left_out(seen: &Seen) -> String {
-    let able = seen.capabilities();
-    let what = match (able.clustering, able.auth) {
-        (true, true) => return String::new(),
-        (true, false) => "logins",
-        (false, true) => "several brokers and zones",
-        (false, false) => "several brokers, zones and logins",
-    };
+    if seen.capabilities().clustering {
+        return String::new();
+    }
     let line = format!(
-        "Left out, because Rivven {} lacks them: {what}.",
+        "Left out, because Rivven {} lacks them: several brokers and zones.",
         plain(seen.spec().release())
     );
     format!("\n{}", wrapped("", &line, width()))
@@ -329,9 +326,9 @@ fn security(seen: &Seen) -> Vec<Point> {
     } else {
         let is_mutual = spec.tls.enabled && spec.tls.client_ca_secret_name.is_some();
         Point::new(
-            "Clients present a certificate",
-            is_mutual,
-            "With TLS on, set tls.clientCaSecretName.",
+            "Clients log in or present a certificate",
+            is_mutual || spec.auth.enabled && spec.auth.mode != Some(AuthMode::Audit),
+            "Set auth.enabled with a mechanism, and auth.mode to Audit and later to Enforce. Or, with TLS on, set tls.clientCaSecretName.",
         )
     };
     vec![

@@ -16,12 +16,14 @@ mod plan;
 mod proxy;
 mod raft;
 mod rebuild;
+mod refusals;
 mod rehearse;
 mod report;
 mod server;
 mod sources;
 mod status;
 mod text;
+mod upstream;
 
 use std::process::ExitCode;
 
@@ -34,6 +36,7 @@ use logs::LogsArgs;
 use nodes::NodesArgs;
 use plan::PlanArgs;
 use rebuild::RebuildArgs;
+use refusals::RefusalsArgs;
 use rehearse::RehearseArgs;
 use report::ReportArgs;
 use server::{Error, Target};
@@ -72,6 +75,9 @@ enum Command {
     Check(NameArgs),
     /// Show the logs of a cluster's brokers, merged by time.
     Logs(LogsArgs),
+    /// List the requests that lack a login or a right.
+    #[command(after_help = "Exit code: 0 if there are none, 1 if there are some, 2 if unknown.")]
+    Refusals(RefusalsArgs),
     /// Serve the web page of a broker on this machine.
     Dashboard(DashboardArgs),
     /// Write objects, Events and logs into a zip file, without secrets.
@@ -164,6 +170,7 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Start(args) => change::stop(&args, &cli.target, false).await,
         Command::Dashboard(args) => Box::pin(dashboard::run(&args, &cli.target)).await,
         Command::Rehearse(args) => Box::pin(rehearse::run(&args, &cli.target)).await,
+        Command::Refusals(args) => Box::pin(refusals::run(&args, &cli.target)).await,
         Command::Rebuild(args) => rebuild::run(&args, &cli.target).await,
         Command::Backups => backup::list(&cli.target).await,
         Command::Backup(args) => backup::now(&args, &cli.target).await,

@@ -110,9 +110,9 @@ async fn read_roles(ctx: &Context, cluster: ObjectKey<'_>, name: &str) -> Result
         return running.1.borrow().clone();
     }
     let changes = ctx.access_inputs.clone();
-    let changed = (cluster.namespace.to_owned(), cluster.name.to_owned());
+    let owner = (cluster.namespace.to_owned(), cluster.name.to_owned());
     let api = ctx.observer.reader.api(cluster.namespace);
-    let followed = follow(api, name, ROLES_KEY, move || changes.send(changed.clone())).await;
+    let followed = follow(api, name, ROLES_KEY, move || changes.send(owner.clone())).await;
     let text = followed.borrow().clone();
     let running = Some(Box::new((name.to_owned(), followed)));
     memory.update(cluster.uid, |state| state.roles = running);

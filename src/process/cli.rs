@@ -52,7 +52,7 @@ pub struct ProbeArgs {
 /// With whom.
 #[derive(Clone, Debug, Args, PartialEq, Eq)]
 pub struct ExchangeArgs {
-    /// The broker's client address.
+    /// The broker's client address. To log in, set `RIVVEN_USERNAME` and `RIVVEN_PASSWORD_FILE`.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub broker: (String, u16),
     /// Write to this existing topic, and leave the record there. Default: a temporary topic.

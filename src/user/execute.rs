@@ -45,7 +45,7 @@ pub(super) async fn step(
     };
     match step {
         Step::StagePassword => {
-            (passwords.next, passwords.request) = (Some(new_password()?), request)
+            (passwords.next, passwords.request) = (Some(new_password()?), request);
         }
         Step::PromotePassword => passwords.promote(ctx.now()),
         Step::ExpirePassword => passwords.previous = None,

@@ -48,7 +48,9 @@ fn meaning(phase: Phase) -> &'static str {
         Phase::Scaling => {
             "The number of brokers, workers or partitions, or the volume size, is changing."
         }
-        Phase::Upgrading => "Pods move to a new revision, or a topic's configuration is changing.",
+        Phase::Upgrading => {
+            "Pods move to a new revision, or a topic's configuration or a user's login is changing."
+        }
         Phase::Degraded => "Something has failed. The object may still serve.",
         Phase::Terminating => "The object is being deleted.",
     }

@@ -35,7 +35,7 @@ pub fn schema(helpers: &str) -> Result<String, Box<dyn Error>> {
         );
     }
     // The chart sets `clusterRef` itself.
-    for kind in ["RivvenTopic", "RivvenConnect"] {
+    for kind in ["RivvenTopic", "RivvenConnect", "RivvenUser"] {
         let spec = specs.get_mut(kind).ok_or("a kind")?;
         spec["properties"]
             .as_object_mut()
@@ -56,6 +56,7 @@ pub fn schema(helpers: &str) -> Result<String, Box<dyn Error>> {
         "annotations": texts,
         "cluster": spec("RivvenCluster")?,
         "topics": { "type": "object", "additionalProperties": spec("RivvenTopic")? },
+        "users": { "type": "object", "additionalProperties": spec("RivvenUser")? },
         "connects": { "type": "object", "additionalProperties": spec("RivvenConnect")? },
         "test": group(json!({
             "image": group(json!({

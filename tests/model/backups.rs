@@ -238,7 +238,7 @@ async fn invalid_spec_or_missing_secret_is_reported_and_creates_no_job() {
 #[tokio::test(start_paused = true)]
 async fn backup_of_a_cluster_with_unsupported_security_is_refused() {
     let world = World::<Fleet>::started();
-    let secured = json!({ "replicas": 1, "auth": { "enabled": true, "mechanism": "scram", "scramSecretName": "users" } });
+    let secured = json!({ "replicas": 1, "version": "0.1.0", "auth": { "enabled": true, "mechanism": "scram", "scramSecretName": "users" } });
     world.apply(cluster(&secured));
     world.apply_and_settle(backup(&json!({}))).await;
     is(&world, "Pending", "NotSupportedByOperator");

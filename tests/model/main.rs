@@ -8,6 +8,7 @@ mod support;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+mod access;
 mod backups;
 mod bundled_worker;
 mod certificates;

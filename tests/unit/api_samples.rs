@@ -6,7 +6,7 @@ use std::path::Path;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rivven_operator::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic,
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,6 +90,7 @@ fn through_the_type(object: &Value) -> Result<Value, String> {
         Some("RivvenCluster") => again::<RivvenCluster>(object),
         Some("RivvenConnect") => again::<RivvenConnect>(object),
         Some("RivvenRestore") => again::<RivvenRestore>(object),
+        Some("RivvenUser") => again::<RivvenUser>(object),
         Some("RivvenTopic") => again::<RivvenTopic>(object),
         Some("HorizontalPodAutoscaler") => again::<HorizontalPodAutoscaler>(object),
         Some("PersistentVolumeClaim") => again::<PersistentVolumeClaim>(object),

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use rivven_operator::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, crds,
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser, crds,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -61,6 +61,7 @@ fn nodes() -> Vec<(String, Value, bool)> {
         "RivvenConnect",
         "RivvenRestore",
         "RivvenTopic",
+        "RivvenUser",
     ] {
         walk(&schema(kind), kind, false, &mut |path, node, inside| {
             all.push((path.to_owned(), node.clone(), inside));
@@ -310,6 +311,7 @@ fn schema_defaults_equal_the_defaults_of_the_rust_types() {
     check_defaults::<RivvenCluster>("RivvenCluster");
     check_defaults::<RivvenConnect>("RivvenConnect");
     check_defaults::<RivvenRestore>("RivvenRestore");
+    check_defaults::<RivvenUser>("RivvenUser");
     check_defaults::<RivvenTopic>("RivvenTopic");
 
     // Each default in the schema equals the value that the type uses when the field is absent.

@@ -1,7 +1,8 @@
-//! Lists the clients that must be reconfigured when TLS or mutual TLS is turned on or off.
+//! Lists the clients that must be reconfigured when TLS, mutual TLS or logins are turned on or off.
 
 use kube::ResourceExt;
 use kube::api::ListParams;
+use rivven_operator::api::security::{AuthMechanism, AuthMode, AuthSpec};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
 use rivven_operator::names;
 use serde_json::Value;
@@ -32,14 +33,22 @@ pub async fn section(
     running: Option<&RivvenCluster>,
     after: &RivvenCluster,
 ) -> String {
-    let before = running.map(|running| Mode::of(&running.spec));
-    let Some(before) = before.filter(|before| *before != Mode::of(&after.spec)) else {
+    let Some(running) = running else {
         return String::new();
     };
-    let (connects, unread) = connects(server, after).await;
+    let mut lines = Vec::from_iter(logins(
+        &running.spec.auth,
+        &after.spec.auth,
+        &after.name_any(),
+    ));
+    let before = Mode::of(&running.spec);
+    if before != Mode::of(&after.spec) {
+        let (connects, unread) = connects(server, after).await;
+        lines.extend(changes(before, after, &connects).into_iter().chain(unread));
+    }
     let mut label = "  Clients   - ";
-    let lines = changes(before, after, &connects).into_iter().chain(unread);
     lines
+        .into_iter()
         .map(|line| {
             wrapped(
                 std::mem::replace(&mut label, "            - "),
@@ -48,6 +57,38 @@ pub async fn section(
             )
         })
         .collect()
+}
+
+fn logins(before: &AuthSpec, after: &AuthSpec, cluster: &str) -> Option<String> {
+    let by_password =
+        |auth: &AuthSpec| auth.enabled && auth.mechanism == Some(AuthMechanism::Scram);
+    let is_audited = |auth: &AuthSpec| auth.enabled && auth.mode == Some(AuthMode::Audit);
+    let is_stricter =
+        by_password(after) && !by_password(before) || after.rbac.enabled && !before.rbac.enabled;
+    let (refused, list) = (
+        "Requests without a login or a right will be refused",
+        format!("`kubectl rivven refusals {cluster}`"),
+    );
+    if by_password(before) && !by_password(after) && !after.rbac.enabled {
+        Some(
+            "Applications must stop logging in: a broker without logins refuses a password."
+                .to_owned(),
+        )
+    } else if is_audited(after) {
+        is_stricter.then(|| {
+            format!(
+                "None must change yet. Afterwards, {list} lists those that lack a login or a right."
+            )
+        })
+    } else if is_audited(before) && after.enabled {
+        Some(format!(
+            "{refused}. Check first that {list} lists no recent ones."
+        ))
+    } else {
+        is_stricter.then(|| {
+            format!("{refused} at once. With Rivven 0.0.22, set auth.mode to Audit first.")
+        })
+    }
 }
 
 /// Lists the `RivvenConnect`s that may use the cluster, with a message for each list that failed.
@@ -182,6 +223,27 @@ mod tests {
             })
         });
         changes(before, &serde_json::from_value(cluster).unwrap(), &connects).join("\n")
+    }
+
+    #[test]
+    fn plan_warns_before_clients_are_locked_out() {
+        let auth = |mode| {
+            let auth = json!({ "enabled": true, "mechanism": "scram", "mode": mode });
+            serde_json::from_value(auth).unwrap()
+        };
+        let (off, audit, enforce) = (AuthSpec::default(), auth("Audit"), auth("Enforce"));
+        for (before, after, advice) in [
+            (&off, &enforce, "Audit first"),
+            (&off, &audit, "None must change"),
+            (&audit, &enforce, "Check first"),
+            (&enforce, &off, "stop logging in"),
+        ] {
+            assert!(
+                logins(before, after, "x").unwrap().contains(advice),
+                "{advice}"
+            );
+            assert_eq!(logins(after, after, "x"), None);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{Api, ListParams, LogParams};
 use kube::{CustomResourceExt, Resource};
 use rivven_operator::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic,
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
 };
 use rivven_operator::names;
 use serde_json::Value;
@@ -73,11 +73,12 @@ pub async fn collect(server: &Server, name: Option<&str>, tail: i64) -> Result<F
     let names = names_of(&clusters);
     found.objects.insert("rivvenclusters", clusters);
     let all = ListParams::default();
-    let (topics, connects, backups, restores) = tokio::join!(
+    let (topics, connects, backups, restores, users) = tokio::join!(
         server.list::<RivvenTopic>(Some(namespace), &all),
         server.list::<RivvenConnect>(Some(namespace), &all),
         server.list::<RivvenBackup>(Some(namespace), &all),
         server.list::<RivvenRestore>(Some(namespace), &all),
+        server.list::<RivvenUser>(Some(namespace), &all),
     );
     let refers = |object: &Value| {
         let to = &object["spec"]["clusterRef"];
@@ -87,6 +88,7 @@ pub async fn collect(server: &Server, name: Option<&str>, tail: i64) -> Result<F
     found.keep("rivvenconnects", connects, refers);
     found.keep("rivvenbackups", backups, refers);
     found.keep("rivvenrestores", restores, refers);
+    found.keep("rivvenusers", users, refers);
     let [connects, backups, restores] =
         ["rivvenconnects", "rivvenbackups", "rivvenrestores"].map(|kind| names_of(found.of(kind)));
 
@@ -181,6 +183,7 @@ impl Found {
             RivvenCluster::crd_name(),
             RivvenConnect::crd_name(),
             RivvenRestore::crd_name(),
+            RivvenUser::crd_name(),
             RivvenTopic::crd_name(),
         ];
         let all = [

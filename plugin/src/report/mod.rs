@@ -171,6 +171,7 @@ fn status(found: &Found, now: DateTime<Utc>) -> String {
         "rivvenconnects",
         "rivvenbackups",
         "rivvenrestores",
+        "rivvenusers",
     ]
     .map(|kind| found.of(kind));
     let operator = if found.operator().is_empty() {

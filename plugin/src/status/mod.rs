@@ -14,7 +14,7 @@ use chrono::Utc;
 use clap::{Args, ValueEnum};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
-use rivven_operator::api::{RivvenBackup, RivvenConnect, RivvenRestore, RivvenTopic};
+use rivven_operator::api::{RivvenBackup, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser};
 use rivven_operator::names;
 use serde_json::Value;
 
@@ -120,12 +120,13 @@ async fn look(
     name: Option<&str>,
 ) -> Result<Overview, Error> {
     let all = ListParams::default();
-    let (clusters, topics, connects, backups, restores, operator) = tokio::join!(
+    let (clusters, topics, connects, backups, restores, users, operator) = tokio::join!(
         server.clusters(namespace, name),
         server.list::<RivvenTopic>(namespace, &all),
         server.list::<RivvenConnect>(namespace, &all),
         server.list::<RivvenBackup>(namespace, &all),
         server.list::<RivvenRestore>(namespace, &all),
+        server.list::<RivvenUser>(namespace, &all),
         operator(server),
     );
     // An older operator has no CRD for these kinds, and its RBAC roles do not cover them.
@@ -134,7 +135,13 @@ async fn look(
         found => found,
     };
     let (backups, restores) = (recent(backups)?, recent(restores)?);
-    let dependents = [&topics?[..], &connects?, &backups, &restores];
+    let dependents = [
+        &topics?[..],
+        &connects?,
+        &backups,
+        &restores,
+        &recent(users)?,
+    ];
     let mut overview = Overview::of(operator, &clusters?, dependents);
     if name.is_some() {
         overview.others.clear();

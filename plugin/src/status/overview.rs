@@ -22,7 +22,7 @@ pub struct Overview {
     pub operator: Operator,
     /// The clusters, sorted by namespace and name.
     pub clusters: Vec<Cluster>,
-    /// Topics, connects, backups and restores whose cluster is not in `clusters`.
+    /// Topics, connects, backups, restores and users whose cluster is not in `clusters`.
     pub others: Vec<Dependent>,
 }
 
@@ -93,6 +93,8 @@ pub struct Cluster {
     pub backups: Dependents,
     /// Its restores.
     pub restores: Dependents,
+    /// Its users.
+    pub users: Dependents,
     /// The sort key in a list of clusters.
     #[serde(skip)]
     pub severity: Severity,
@@ -166,7 +168,7 @@ impl Broker {
     }
 }
 
-/// The topics, the RivvenConnect objects, the backups or the restores of a cluster.
+/// The topics, the RivvenConnect objects, the backups, the restores or the users of a cluster.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependents {
@@ -200,11 +202,11 @@ impl Dependents {
     }
 }
 
-/// An unhealthy topic, connect, backup or restore.
+/// An unhealthy topic, connect, backup, restore or user.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependent {
-    /// `RivvenTopic`, `RivvenConnect`, `RivvenBackup` or `RivvenRestore`
+    /// `RivvenTopic`, `RivvenConnect`, `RivvenBackup`, `RivvenRestore` or `RivvenUser`
     pub kind: &'static str,
     /// Its namespace.
     pub namespace: String,
@@ -219,17 +221,18 @@ pub struct Dependent {
 }
 
 impl Overview {
-    /// The clusters, and the topics, connects, backups and restores that refer to them.
+    /// The clusters, and the topics, connects, backups, restores and users that refer to them.
     pub fn of(
         operator: Operator,
         clusters: &[Value],
-        [topics, connects, backups, restores]: [&[Value]; 4],
+        [topics, connects, backups, restores, users]: [&[Value]; 5],
     ) -> Self {
         let mut dependents = [
             by_cluster("RivvenTopic", topics),
             by_cluster("RivvenConnect", connects),
             by_cluster("RivvenBackup", backups),
             by_cluster("RivvenRestore", restores),
+            by_cluster("RivvenUser", users),
         ];
         let mut clusters: Vec<Cluster> = clusters
             .iter()
@@ -318,7 +321,7 @@ fn attention(object: &Value, reported: &Why) -> Vec<Why> {
     all.filter(|why| why.reason != reported.reason).collect()
 }
 
-fn cluster(object: &Value, dependents: [Dependents; 4]) -> Cluster {
+fn cluster(object: &Value, dependents: [Dependents; 5]) -> Cluster {
     let status = object.get("status").cloned().unwrap_or_default();
     let (status, mut why) = match serde_json::from_value::<Option<RivvenClusterStatus>>(status) {
         Ok(status) => (status.unwrap_or_default(), why(object)),
@@ -344,7 +347,7 @@ fn cluster(object: &Value, dependents: [Dependents; 4]) -> Cluster {
     let urgent = urgent
         .filter(|urgent| urgent.reason != why.reason)
         .collect();
-    let [topics, connects, backups, restores] = dependents;
+    let [topics, connects, backups, restores, users] = dependents;
     let since = status
         .conditions
         .iter()
@@ -392,6 +395,7 @@ fn cluster(object: &Value, dependents: [Dependents; 4]) -> Cluster {
         connects,
         backups,
         restores,
+        users,
     }
 }
 

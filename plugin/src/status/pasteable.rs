@@ -45,6 +45,7 @@ pub fn complete(overview: &mut Overview, all_namespaces: bool) {
             &mut cluster.connects,
             &mut cluster.backups,
             &mut cluster.restores,
+            &mut cluster.users,
         ] {
             locate_all(&mut of.not_well);
         }

@@ -215,9 +215,10 @@ fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
         ("  Connects  ", &cluster.connects),
         ("  Backups   ", &cluster.backups),
         ("  Restores  ", &cluster.restores),
+        ("  Users     ", &cluster.users),
     ] {
         // Most clusters never need a restore.
-        if title.contains("Restores") && of.count == 0 {
+        if matches!(title.trim(), "Restores" | "Users") && of.count == 0 {
             continue;
         }
         screen.push_str(title);
@@ -377,6 +378,7 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
             &cluster.connects,
             &cluster.backups,
             &cluster.restores,
+            &cluster.users,
         ] {
             screen.push_str(&dependents(&of.not_well, &cluster.namespace, width));
         }

@@ -40,10 +40,13 @@ fn broker(tls: Option<Arc<ServerConfig>>) -> (Sim, Terminal, Receiver<String>) {
     let sim = model();
     sim.apply(cluster(&json!({ "replicas": 1 })));
     set_token(&sim, "sesame");
+    let annotations = tls
+        .as_ref()
+        .map_or(json!({}), |_| json!({ "rivven.io/tls-proxy": "{}" }));
     let containers = ["rivven", "tls-proxy"].map(|name| json!({ "name": name, "image": name }));
     sim.apply(json!({
-        "apiVersion": "v1", "kind": "Pod", "spec": { "containers": containers[..=usize::from(tls.is_some())] },
-        "metadata": { "name": "rivven-x-0", "labels": { "rivven.io/cluster": "x" } },
+        "apiVersion": "v1", "kind": "Pod", "spec": { "containers": containers },
+        "metadata": { "name": "rivven-x-0", "labels": { "rivven.io/cluster": "x" }, "annotations": annotations },
     }));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let terminal = Terminal::at(&sim);

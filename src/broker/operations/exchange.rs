@@ -13,6 +13,7 @@ use crate::broker::error::Error;
 use crate::broker::tls::Tls;
 use crate::broker::wire::budget::Budget;
 use crate::broker::wire::connection::{Connection, unexpected};
+use crate::broker::wire::login::Login;
 
 const FIRST_RECORDS: usize = 100;
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
@@ -111,20 +112,34 @@ async fn connect((host, port): (String, u16), tls: Option<Tls>) -> Result<Sessio
         client_port: port,
         api_port: 0,
         tls,
-        logins: Vec::new(),
+        logins: Vec::from_iter(login_from_environment()?),
     };
-    // A Service gets its endpoint a moment after the cluster is Ready.
-    let open = || {
-        limited(Session::open(
-            &Access::Direct,
-            &address,
-            "",
-            Budget::default().of(""),
-        ))
+    let open = || async {
+        let session = Session::open(&Access::Direct, &address, "", Budget::default().of(""));
+        let mut session = limited(session).await?;
+        let refusal = session.refusal.take_if(|_| !address.logins.is_empty());
+        refusal.map_or(Ok(session), Err)
     };
+    // A Service gets its endpoint a moment after the cluster is Ready, and the proxy a new login a
+    // moment after its Secret is written.
     open.retry(ConstantBuilder::new().with_max_times(10))
-        .when(|error| matches!(error, Error::Unreachable(_)))
+        .when(|error| matches!(error, Error::Unreachable(_)) || error.is_unauthorized())
         .await
+}
+
+/// Reads the same variables as `rivven-backup` and `rivven-worker`.
+fn login_from_environment() -> Result<Option<Login>, Error> {
+    let Ok(username) = std::env::var("RIVVEN_USERNAME") else {
+        return Ok(None);
+    };
+    let file = std::env::var_os("RIVVEN_PASSWORD_FILE").unwrap_or_default();
+    let text = std::fs::read_to_string(file).map_err(|error| {
+        Error::refused(format!(
+            "RIVVEN_PASSWORD_FILE must name a file with the password: {error}"
+        ))
+    })?;
+    let password = text.trim_end_matches(['\r', '\n']).to_owned();
+    Ok(Some(Login::for_proxy(&username, password)))
 }
 
 async fn write_and_read(broker: &Connection, topic: &str, value: Bytes) -> Result<u64, Error> {

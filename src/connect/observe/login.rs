@@ -26,7 +26,7 @@ pub(super) async fn observe(
     observer: &Observer,
     connect: &RivvenConnect,
 ) -> Result<Observed, String> {
-    let (caches, key, mut observed) = (
+    let (caches, key, mut seen) = (
         &observer.caches,
         ObjectKey::of(connect),
         Observed::default(),
@@ -35,7 +35,7 @@ pub(super) async fn observe(
     let found = caches.clusters.get(namespace, name);
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
     let Some(cluster) = cluster.filter(|it| state::needs_login(caches, ObjectKey::of(*it))) else {
-        return Ok(observed);
+        return Ok(seen);
     };
     let access = state::current(observer, ObjectKey::of(cluster)).await;
     let written = access.written.as_ref();
@@ -46,14 +46,14 @@ pub(super) async fn observe(
         None => return Err("this worker logs in through a container of the operator's image: start the operator with --backup-image, as its chart does".to_owned()),
     };
     if tenants::is_confined(caches, cluster, key.namespace) {
-        observed.forbidden = forbidden(connect, cluster, &written.policy);
+        seen.forbidden = forbidden(connect, cluster, &written.policy);
     }
-    observed.login = Some(Login {
+    seen.login = Some(Login {
         password: state::password(written.seed(), &connect.login(), key.uid),
         username: connect.login(),
         forwarder,
     });
-    Ok(observed)
+    Ok(seen)
 }
 
 /// The proxy would refuse these connectors, but the operator itself creates their topics and commits

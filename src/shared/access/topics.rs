@@ -24,9 +24,8 @@ pub(crate) fn grants(acls: &[TopicAcl]) -> Grants {
 
 /// Also accepts Kafka's spelling, `User:`.
 fn login(principal: &str) -> Option<&str> {
-    let login = match principal.split_once(':') {
-        Some(("user" | "User", login)) => login,
-        _ => return (principal == EVERYBODY).then_some(principal),
+    let Some(("user" | "User", login)) = principal.split_once(':') else {
+        return (principal == EVERYBODY).then_some(principal);
     };
     (login == EVERYBODY || !login.is_empty() && !login.contains('*')).then_some(login)
 }

@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinSet;
 
+use super::proxy::{Login, Proxy};
+
 /// A fault to inject into a mutating request from the operator to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallFault {
@@ -94,6 +96,7 @@ impl PartitionLog {
 
 struct Inner {
     sim: Sim,
+    proxy: Proxy,
     /// The brokers' disks, by the uid of their volume claim.
     disks: Mutex<BTreeMap<String, Disk>>,
     /// The task that serves each connection.
@@ -126,6 +129,7 @@ impl Fleet {
     pub fn new(sim: &Sim) -> Self {
         Self(Arc::new(Inner {
             sim: sim.clone(),
+            proxy: Proxy::default(),
             disks: Mutex::default(),
             connections: Mutex::default(),
             calls: Mutex::default(),
@@ -157,6 +161,10 @@ impl Fleet {
             .lock()
             .unwrap()
             .insert(connector.to_owned(), report);
+    }
+
+    pub fn proxy(&self) -> &Proxy {
+        &self.0.proxy
     }
 
     pub fn access(&self) -> Access {
@@ -751,6 +759,8 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             worker(connectors, &fleet)
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
             json!(fleet.reports.lock().unwrap().get("follower")).to_string()
+        } else if head.starts_with(b"GET /proxy/status ") {
+            fleet.proxy.status(&fleet.sim).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
             json!({
                 "status": "healthy", "node_id": 1, "node_id_str": address.pod, "is_leader": true, "leader_id": 1,
@@ -799,6 +809,12 @@ async fn binary(
     address: &BrokerAddress,
     container: String,
 ) {
+    let pod = fleet.upgrade().and_then(|fleet| fleet.pod(address));
+    let mut login = pod.and_then(|pod| {
+        pod["metadata"]["annotations"]
+            .get("rivven.io/logins")
+            .map(|_| Login::default())
+    });
     while let Ok(length) = stream.read_u32().await {
         let mut frame = vec![0; length as usize];
         if stream.read_exact(&mut frame).await.is_err() {
@@ -817,7 +833,10 @@ async fn binary(
             if fleet.running(address).as_ref() != Some(&container) {
                 return;
             }
-            let Some(answer) = fleet.answer(address, &container, request) else {
+            let own = login
+                .as_mut()
+                .and_then(|login| fleet.proxy.intercept(&fleet.sim, login, &request));
+            let Some(answer) = own.or_else(|| fleet.answer(address, &container, request)) else {
                 return;
             };
             answer.to_wire(WireFormat::Postcard, correlation).unwrap()

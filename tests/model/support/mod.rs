@@ -7,6 +7,7 @@ pub mod connects;
 pub mod kubelet;
 mod objects;
 pub mod play;
+pub mod proxy;
 pub mod records;
 
 use std::collections::BTreeMap;

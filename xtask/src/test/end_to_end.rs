@@ -40,8 +40,9 @@ const INSTALLATION: &str = "installation::";
 /// The module whose clients are outside the cluster's network.
 const FROM_OUTSIDE: &str = "external::";
 /// The modules that need connect workers, which take long to build.
-const WITH_WORKERS: [&str; 5] = [
+const WITH_WORKERS: [&str; 6] = [
     INSTALLATION,
+    "access::",
     "connect::",
     "tls_proxy::",
     "pipeline::",

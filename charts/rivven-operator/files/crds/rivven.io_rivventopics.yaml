@@ -69,7 +69,7 @@ spec:
                       minItems: 1
                       type: array
                     principal:
-                      description: The principal, as `user:name`.
+                      description: "`user:LOGIN`, or `*` for every client that has logged in."
                       maxLength: 255
                       minLength: 1
                       type: string

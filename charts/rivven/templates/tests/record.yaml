@@ -1,7 +1,30 @@
 {{- $name := include "rivven.name" . }}
 {{- $image := .Values.test.image }}
 {{- $tag := $image.tag | default .Chart.AppVersion }}
-{{- $tls := (include "rivven.spec" . | fromYaml).tls | default dict }}
+{{- $spec := include "rivven.spec" . | fromYaml }}
+{{- $tls := $spec.tls | default dict }}
+{{- $auth := $spec.auth | default dict }}
+{{- $login := and $auth.enabled (or (eq (toString $auth.mechanism) "scram") (dig "rbac" "enabled" false $auth)) }}
+{{- $login = and $login (contains "0.0.22" (print $spec.version $spec.image)) }}
+{{- if $login }}
+# It exists only during the test, which creates and deletes a topic.
+apiVersion: rivven.io/v1alpha1
+kind: RivvenUser
+metadata:
+  name: {{ $name }}-helm-test
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "rivven.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+spec:
+  clusterRef:
+    name: {{ $name | quote }}
+  roles: [admin]
+---
+{{- end }}
 # Brokers' images have no client in them; the operator's has.
 apiVersion: v1
 kind: Pod
@@ -36,9 +59,19 @@ spec:
         - --tls-cert=/tls/tls.crt
         - --tls-key=/tls/tls.key
         {{- end }}
-      volumeMounts:
-        - {name: tls, mountPath: /tls, readOnly: true}
       {{- end }}
+      {{- if $login }}
+      env:
+        - {name: RIVVEN_USERNAME, value: {{ $name }}-helm-test}
+        - {name: RIVVEN_PASSWORD_FILE, value: /login/password}
+      {{- end }}
+      volumeMounts:
+        {{- if $tls.enabled }}
+        - {name: tls, mountPath: /tls, readOnly: true}
+        {{- end }}
+        {{- if $login }}
+        - {name: login, mountPath: /login, readOnly: true}
+        {{- end }}
       resources:
         requests: {cpu: 10m, memory: 16Mi}
         limits: {memory: 64Mi}
@@ -47,8 +80,13 @@ spec:
         readOnlyRootFilesystem: true
         capabilities:
           drop: [ALL]
-  {{- if $tls.enabled }}
   volumes:
+  {{- if $login }}
+    - name: login
+      secret:
+        secretName: rivven-{{ $name }}-helm-test-user
+  {{- end }}
+  {{- if $tls.enabled }}
     - name: tls
       projected:
         sources:

@@ -15,6 +15,7 @@ mod rollback;
 mod scaling;
 mod summary;
 mod topics;
+mod users;
 
 use rivven_fsm::cluster::{Observation, Presence};
 use rivven_fsm::{Kind, Phase, topic};

@@ -138,6 +138,9 @@ async fn a_helm_release_creates_a_cluster_and_topics_that_accept_a_record() -> R
         "cluster.version=0.0.22",
         "storage.size=320Mi",
         "topics.orders.partitions=2",
+        "auth.enabled=true",
+        "auth.mechanism=scram",
+        "auth.rbac.enabled=true",
         "test.image.tag=dev",
     ] {
         install.extend(["--set", value]);

@@ -1,6 +1,7 @@
 //! All end-to-end tests, in one binary so that the operator is linked only once. Each file's header
 //! describes its tests. `cargo xtask e2e rollout::` runs one file.
 
+mod access;
 mod alone;
 mod api;
 mod backups;

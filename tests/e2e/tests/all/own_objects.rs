@@ -86,6 +86,29 @@ async fn the_operator_service_account_can_write_only_objects_that_it_owns() -> R
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let refused = refusal(pods.delete("rivven-x-0", &delete).await)?;
     ensure_allowed(&refused)?;
+    for (is_allowed, patch) in [
+        (
+            true,
+            json!({ "metadata": { "annotations": { "rivven.io/access-refreshed-at": "now" } } }),
+        ),
+        (
+            false,
+            json!({ "metadata": { "annotations": { "rivven.io/replayed-lsn": null } } }),
+        ),
+        (
+            false,
+            json!({ "metadata": { "annotations": { "a": "b" } } }),
+        ),
+        (false, json!({ "metadata": { "labels": { "a": "b" } } })),
+        (false, json!({ "spec": { "activeDeadlineSeconds": 1 } })),
+    ] {
+        let dry_run = PatchParams::default().dry_run();
+        let refused = refusal(
+            pods.patch("rivven-x-0", &dry_run, &Patch::Merge(&patch))
+                .await,
+        )?;
+        ensure!(refused.is_empty() == is_allowed, "{patch}: {refused}");
+    }
 
     let clusters = Api::<RivvenCluster>::namespaced(client, namespace);
     let change = |patch: Value| {

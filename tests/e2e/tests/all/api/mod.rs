@@ -297,6 +297,7 @@ async fn the_published_openapi_schema_describes_every_field() {
         "RivvenConnect",
         "RivvenRestore",
         "RivvenTopic",
+        "RivvenUser",
     ] {
         let schema = &openapi["components"]["schemas"][format!("io.rivven.v1alpha1.{kind}")];
         assert!(

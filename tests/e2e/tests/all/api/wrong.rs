@@ -102,8 +102,8 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         ),
         (
             "auth",
-            json!({ "enabled": true, "mechanism": "scram" }),
-            ByServer("scramSecretName"),
+            json!({ "enabled": true, "mechanism": "scram", "mode": "Warn" }),
+            ByServer("Audit"),
         ),
         (
             "auth",
@@ -122,11 +122,6 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         ),
         (
             "auth",
-            json!({ "enabled": true, "mechanism": "scram", "scramSecretName": "x" }),
-            ByOperator("set auth.enabled to false"),
-        ),
-        (
-            "auth",
             json!({ "enabled": true, "mechanism": "token", "tokenSecretName": "x" }),
             ByOperator("cannot carry a token"),
         ),
@@ -138,7 +133,7 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
         (
             "auth",
             json!({ "rbac": { "enabled": true } }),
-            ByServer("auth.rbac needs configMapName"),
+            ByServer("auth.rbac needs auth.enabled"),
         ),
         ("metrics.port", json!(0), Schema),
         ("metrics.port", json!(65536), Schema),

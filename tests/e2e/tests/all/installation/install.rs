@@ -37,7 +37,9 @@ impl Installation {
         issuer(&place, ISSUER).await?;
         place.cluster("x", cluster()?).await?;
         for (table, retention) in TABLES {
-            let topic = json!({ "partitions": PARTITIONS, "config": { "retentionMs": retention } });
+            // The test's client is known by its certificate.
+            let acls = json!([{ "principal": "user:client", "operations": ["Read"] }]);
+            let topic = json!({ "partitions": PARTITIONS, "acls": acls, "config": { "retentionMs": retention } });
             place.topic(&format!("cdc.{table}"), "x", topic).await?;
         }
         let (database, store, client, (url, receiver)) = tokio::try_join!(
@@ -74,6 +76,7 @@ fn cluster() -> Result<Value> {
     let mut spec = serde_saphyr::from_multiple::<Value>(sample)?[0]["spec"].take();
     let rebuild = json!({ "backupRef": { "name": "x" }, "mode": "Automatic", "delaySeconds": 5 });
     spec["storage"] = json!({ "deleteExpired": "ManagedTopics", "rebuild": rebuild });
+    spec["auth"] = json!({ "enabled": true, "mechanism": "mtls", "rbac": { "enabled": true } });
     spec["maintenanceWindows"] = json!([]);
     spec["config"]["logSegmentBytes"] = json!(1 << 20);
     spec["resources"] = json!({ "requests": { "cpu": "50m", "memory": "64Mi" } });

@@ -1,5 +1,6 @@
-//! Injects random faults into a whole installation: TLS, continuous backup, automatic rebuild,
-//! retention, and PostgreSQL → topic → S3 and HTTP. All four stores must end with the same rows.
+//! Injects random faults into a whole installation: TLS, enforced logins and rules, continuous backup,
+//! automatic rebuild, retention, and PostgreSQL → topic → S3 and HTTP. All four stores must end with the
+//! same rows.
 //!
 //! `RIVVEN_FAULTS=50 PROPTEST_RNG_SEED=7 cargo xtask e2e installation::` runs a longer sequence.
 

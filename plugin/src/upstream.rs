@@ -24,8 +24,8 @@ use crate::server::{Error, Server};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response. The dashboard's data for 10 000 topics take about 2 MiB.
 const MAX_BYTES: usize = 64 << 20;
-/// The sidecar that terminates TLS for a broker without TLS support.
-const TLS_PROXY: &str = "tls-proxy";
+/// The annotation of a pod whose proxy terminates TLS.
+const TLS_PROXY: &str = "rivven.io/tls-proxy";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -112,7 +112,7 @@ async fn send(
 /// Reads the pod, not `spec.tls`, because a spec change may still wait for a maintenance window.
 fn serves_tls(pod: &Pod) -> bool {
     pod.annotations().contains_key(names::CERTIFICATE_HASH)
-        || brokers::container(pod, TLS_PROXY).is_some()
+        || pod.annotations().contains_key(TLS_PROXY)
 }
 
 /// `host` lacks the cluster domain, which is a setting of the operator. The domain is read from the

@@ -1,8 +1,6 @@
 //! `kubectl rivven dashboard`: serves the broker's web page on loopback, and adds the token that
 //! the page cannot send by itself.
 
-mod upstream;
-
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
@@ -21,7 +19,7 @@ use tokio::net::TcpListener;
 use crate::name;
 use crate::server::{Error, Server, Target};
 use crate::text::say;
-use upstream::Upstream;
+use crate::upstream::Upstream;
 
 const DATA: &str = "/dashboard/data";
 /// The dashboard's paths. No other path is forwarded, because the token also opens the admin API.

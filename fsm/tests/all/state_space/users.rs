@@ -1,0 +1,131 @@
+//! Users, and the delivery of a policy to the proxy, in any state.
+
+use std::time::Duration;
+
+use chrono::TimeDelta;
+use rivven_fsm::access::{self, Confirmation, Delivery, Proxy};
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::topic::Cluster;
+use rivven_fsm::user::{Observation, Rotation, Step, decide};
+use rivven_fsm::{Cause, Kind, Phase, Reason};
+
+use super::{OBJECTS, clusters, presence};
+use crate::common::{now, phases, sound};
+
+/// Returns each observation with each of the values.
+fn vary<T: Copy>(
+    all: Vec<Observation>,
+    values: &[T],
+    set: fn(&mut Observation, T),
+) -> Vec<Observation> {
+    let with = |mut o: Observation, value| {
+        set(&mut o, value);
+        o
+    };
+    let each = |o: Observation| values.iter().map(move |value| with(o.clone(), *value));
+    all.into_iter().flat_map(each).collect()
+}
+
+fn observations() -> Vec<Observation> {
+    let new = |cluster| Observation::new("app".to_owned(), cluster);
+    let mut all = clusters().into_iter().map(new).collect();
+    let flags: [fn(&mut Observation, bool); 5] = [
+        |o, is| o.deletion = is,
+        |o, is| o.finalizer = is,
+        |o, is| o.has_logins = is,
+        |o, is| o.password_problem = is.then(|| "missing".to_owned()),
+        |o, is| {
+            o.refusals
+                .extend(is.then(|| Cause::new(Reason::NameNotAllowed, "group")))
+        },
+    ];
+    for flag in flags {
+        all = vary(all, &[false, true], flag);
+    }
+    all = vary(all, &OBJECTS, |o, class| o.secret = presence(class));
+    all = vary(
+        all,
+        &[Rotation::None, Rotation::Requested, Rotation::Staged],
+        |o, it| o.rotation = it,
+    );
+    all = vary(all, &[None, Some(0), Some(1)], |o, left| {
+        o.previous_until = left.map(|it| now() + TimeDelta::seconds(it))
+    });
+    let answers = [
+        Confirmation::Pending,
+        Confirmation::LeftOut,
+        Confirmation::Confirmed,
+    ];
+    vary(all, &answers, |o, it| o.confirmation = it)
+}
+
+fn is_safe(step: Step, o: &Observation) -> bool {
+    let is_confirmed = o.confirmation == Confirmation::Confirmed;
+    let may_write = o.finalizer
+        && o.cluster != Cluster::NotAllowed
+        && matches!(
+            o.secret,
+            Presence::Current | Presence::Drifted | Presence::Missing
+        );
+    match step {
+        Step::AddFinalizer => !o.deletion,
+        Step::RemoveFinalizer => {
+            is_confirmed
+                || !o.has_logins
+                || matches!(o.cluster, Cluster::Missing | Cluster::Terminating)
+        }
+        Step::PromotePassword => may_write && is_confirmed,
+        Step::ExpirePassword => may_write && o.previous_until == Some(now()),
+        Step::Apply if o.secret != Presence::Missing => may_write,
+        // No generated password takes the place of the user's own.
+        _ => may_write && o.password_problem.is_none(),
+    }
+}
+
+#[test]
+fn every_user_state_has_a_valid_decision_that_does_not_run_ahead_of_the_proxy() {
+    let mut visited = 0;
+    for mut o in observations() {
+        let steps = decide(&o, now()).steps;
+        assert!(
+            steps.iter().all(|step| is_safe(*step, &o)),
+            "{steps:?} {o:#?}"
+        );
+        for recorded in phases() {
+            o.recorded = recorded;
+            let decision = decide(&o, now());
+            sound(Kind::User, recorded, o.deletion, &decision)
+                .unwrap_or_else(|what| panic!("{what}\n{o:#?}\n{decision:#?}"));
+            assert_eq!(decision.steps, steps, "{o:#?}");
+            if decision.phase == Phase::Ready {
+                assert_eq!(
+                    (o.confirmation, o.rotation),
+                    (Confirmation::Confirmed, Rotation::None)
+                );
+            }
+            visited += 1;
+        }
+    }
+    println!("user: states visited: {visited}");
+    assert!(visited >= 300_000, "{visited} is too few");
+}
+
+#[test]
+fn a_policy_is_written_within_seconds_whatever_the_proxy_does() {
+    for proxy in [
+        Proxy::Absent,
+        Proxy::Unreachable,
+        Proxy::Behind,
+        Proxy::Current,
+    ] {
+        let mut delivery = Delivery::default();
+        delivery.proxy = proxy;
+        while delivery.decide().0 != Some(access::Step::WriteSecret) {
+            delivery.waited += delivery.decide().1.unwrap();
+            assert!(delivery.waited < Duration::from_secs(5), "{delivery:?}");
+        }
+        delivery.is_written = true;
+        let rests = matches!(proxy, Proxy::Absent | Proxy::Current);
+        assert_eq!(delivery.decide() == (None, None), rests, "{delivery:?}");
+    }
+}

@@ -1,0 +1,170 @@
+//! A `RivvenUser`: its Secret, rotations and its revocation.
+
+use k8s_openapi::ByteString;
+use serde_json::json;
+
+use super::{USERS, accepts, freeze, secret, secured, topic, user};
+use crate::support::proxy::decoded;
+use crate::support::{CLUSTERS, World, assert_message, assert_phase, pods, released};
+
+const SECRET: &str = "rivven-app-user";
+
+async fn with_app() -> (World, String) {
+    let world = secured(&json!({})).await;
+    world.apply_and_settle(user("app", &json!({}))).await;
+    let password = password(&world);
+    (world, password)
+}
+
+fn password(world: &World) -> String {
+    secret(world, SECRET, "password")
+}
+
+#[track_caller]
+fn is(world: &World, phase: &str, reason: &str) {
+    assert_phase(&world.status(USERS, "app"), phase, reason);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_is_ready_and_gone_only_when_the_proxy_has_confirmed_it() {
+    let world = secured(&json!({})).await;
+    let before = pods(&world);
+    freeze(&world, true);
+    world.apply(user("app", &json!({})));
+    world.pass(10).await;
+    is(&world, "Provisioning", "WaitingForProxy");
+    freeze(&world, false);
+    world.pass(10).await;
+    is(&world, "Ready", "AsWanted");
+    let password = password(&world);
+    assert!(accepts(&world, "app", &password));
+    assert_eq!(
+        secret(&world, SECRET, "address"),
+        "rivven-x.default.svc.cluster.local:9292"
+    );
+
+    freeze(&world, true);
+    world.delete(USERS, "app");
+    world.pass(180).await;
+    is(&world, "Terminating", "WaitingForProxy");
+    assert_phase(&world.status(CLUSTERS, "x"), "Ready", "AccessNotApplied");
+    freeze(&world, false);
+    world.pass(40).await;
+    assert!(world.find(USERS, "app").is_none() && !accepts(&world, "app", &password));
+    assert_phase(&world.status(CLUSTERS, "x"), "Ready", "AsWanted");
+    assert_eq!(pods(&world), before);
+
+    let history = world.sim.history();
+    let public: Vec<_> = history
+        .iter()
+        .filter(|it| it.key.plural != "secrets")
+        .collect();
+    let public = format!("{public:?}");
+    assert!(!public.contains(&password) && !public.contains("scram-sha-256$"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rotation_publishes_no_password_that_the_proxy_refuses() {
+    let (mut world, old) = with_app().await;
+    freeze(&world, true);
+    world.annotate(USERS, "app", "rivven.io/rotate", Some("1"));
+    world.pass(10).await;
+    is(&world, "Upgrading", "WaitingForProxy");
+    assert_eq!(password(&world), old);
+    let next = secret(&world, SECRET, "next-password");
+    freeze(&world, false);
+    for _ in 0..3 {
+        world.restart();
+        world.pass(2).await;
+        assert!(accepts(&world, "app", &old) && accepts(&world, "app", &password(&world)));
+    }
+    world.settle().await.unwrap();
+    assert_eq!(password(&world), next);
+    assert_message(
+        &world.status(USERS, "app"),
+        "previous password is valid until",
+    );
+
+    world.change("RivvenUser", "app", &json!({ "rotationGraceSeconds": 100 }));
+    world.pass(10).await;
+    assert!(accepts(&world, "app", &old));
+    world.pass(130).await;
+    assert!(!accepts(&world, "app", &old) && accepts(&world, "app", &next));
+    is(&world, "Ready", "AsWanted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_followed_password_is_rotated_and_outlives_its_secret() {
+    let world = secured(&json!({})).await;
+    let spec = json!({ "passwordSecretRef": { "name": "own" } });
+    world.apply_and_settle(user("app", &spec)).await;
+    is(&world, "Pending", "PrerequisiteMissing");
+    world.secret("own", &[("password", "öne, \"two\"\r\n")]);
+    world.pass(15).await;
+    assert_eq!(password(&world), "öne, \"two\"");
+    world.secret("own", &[("password", "three")]);
+    world.pass(130).await;
+    assert_eq!(password(&world), "three");
+    world.delete("secrets", "own");
+    world.pass(130).await;
+    is(&world, "Degraded", "PrerequisiteMissing");
+    assert!(accepts(&world, "app", "öne, \"two\"") && accepts(&world, "app", "three"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_or_deleted_secret_is_a_rotation() {
+    let (mut world, first) = with_app().await;
+    world.edit("secrets", SECRET, |it| {
+        it["data"]["password"] = json!(ByteString(b"edited".into()));
+    });
+    world.pass(430).await;
+    assert!(accepts(&world, "app", &first) && accepts(&world, "app", "edited"));
+    world.delete("secrets", SECRET);
+    world.restart();
+    world.settle().await.unwrap();
+    assert!(accepts(&world, "app", "edited") && accepts(&world, "app", &password(&world)));
+    assert!(!accepts(&world, "app", &first));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_or_damaged_access_secret_is_written_again_with_every_user() {
+    let (mut world, password) = with_app().await;
+    let before = world.get("secrets", "rivven-x-access")["data"].take();
+    world.edit("secrets", "rivven-x-access", |it| {
+        it["data"]["access.json"] = json!("e30=");
+    });
+    world.pass(430).await;
+    assert_eq!(world.get("secrets", "rivven-x-access")["data"], before);
+
+    world.stop();
+    let before = world.sim.history().len();
+    world.delete("secrets", "rivven-x-access");
+    world.start(|_| {});
+    world.apply(topic("orders", "user:app", "Read"));
+    world.pass(90).await;
+    assert_eq!(world.phase(super::TOPICS, "orders"), "Ready");
+    assert!(accepts(&world, "app", &password));
+    for change in world.sim.history().iter().skip(before) {
+        if let (Some(secret), "rivven-x-access") = (&change.after, &*change.key.name) {
+            let file = decoded(&secret["data"]["access.json"]).unwrap();
+            assert!(
+                String::from_utf8(file).unwrap().contains("\"app\":{"),
+                "the user was locked out"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_says_why_it_cannot_have_a_login() {
+    let open = World::with(released()).await;
+    open.apply_and_settle(user("app", &json!({}))).await;
+    is(&open, "Pending", "AuthenticationOff");
+
+    let world = secured(&json!({})).await;
+    world.secret(SECRET, &[("password", "not ours")]);
+    world.apply_and_settle(user("app", &json!({}))).await;
+    is(&world, "Pending", "NameCollision");
+    assert_eq!(password(&world), "not ours");
+    assert!(!accepts(&world, "app", "not ours"));
+}

@@ -1,0 +1,126 @@
+//! A fake of the proxy that checks logins, and of the kubelet that mounts its policy.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use k8s_openapi::ByteString;
+use rivven_broker_client::access::{Mode, Policy, hash};
+use rivven_protocol::{Request, Response};
+use rivven_sim::Sim;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+/// The kubelet refreshes a mounted Secret after this time, or when its pod changes.
+const KUBELET_SYNC: Duration = Duration::from_secs(90);
+
+struct Mounted {
+    /// The pod's uid and annotations at the last refresh.
+    pod: Value,
+    at: Instant,
+    hash: String,
+    policy: Arc<Policy>,
+}
+
+/// The proxy of the cluster `x`.
+#[derive(Default)]
+pub struct Proxy {
+    mounted: Mutex<Option<Mounted>>,
+    /// While this is set, the kubelet refreshes nothing.
+    pub is_frozen: Mutex<bool>,
+}
+
+/// The login of one connection.
+#[derive(Default)]
+pub struct Login {
+    name: String,
+    exchanged: String,
+    is_done: bool,
+}
+
+pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
+    let bytes: ByteString = serde_json::from_value(base64.clone()).ok()?;
+    Some(bytes.0)
+}
+
+fn encoded(bytes: &[u8]) -> String {
+    super::text(&json!(ByteString(bytes.to_vec())))
+}
+
+impl Proxy {
+    /// Returns the policy in force and its hash, if the broker's pod has a proxy that checks logins.
+    pub fn policy(&self, sim: &Sim) -> Option<(Arc<Policy>, String)> {
+        let metadata = sim.get("pods", "default", "rivven-x-0")?["metadata"].take();
+        metadata["annotations"].get("rivven.io/logins")?;
+        let pod = json!([metadata["uid"], metadata["annotations"]]);
+        let mut mounted = self.mounted.lock().unwrap();
+        let is_due = |it: &Mounted| it.pod != pod || it.at.elapsed() >= KUBELET_SYNC;
+        if mounted.as_ref().is_none_or(is_due)
+            && !*self.is_frozen.lock().unwrap()
+            && let Some(secret) = sim.get("secrets", "default", "rivven-x-access")
+            && let Some(file) = decoded(&secret["data"]["access.json"])
+            && let Ok(policy) = serde_json::from_slice(&file)
+        {
+            let (at, hash, policy) = (Instant::now(), hash(&file), Arc::new(policy));
+            *mounted = Some(Mounted {
+                pod,
+                at,
+                hash,
+                policy,
+            });
+        }
+        let mounted = mounted.as_ref();
+        Some(
+            mounted
+                .map(|it| (it.policy.clone(), it.hash.clone()))
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Returns the answer of `/proxy/status`.
+    pub fn status(&self, sim: &Sim) -> Option<String> {
+        let (policy, hash) = self.policy(sim)?;
+        Some(json!({ "files": "", "access": { "policy": hash, "mode": policy.mode } }).to_string())
+    }
+
+    /// Returns the response to a request that does not reach the broker.
+    pub fn intercept(&self, sim: &Sim, login: &mut Login, request: &Request) -> Option<Response> {
+        let (policy, _) = self.policy(sim)?;
+        let passwords = |name: &str| policy.users.get(name).map_or(&[][..], |it| &it.passwords);
+        Some(match request {
+            Request::ScramClientFirst { message } => {
+                let first = str::from_utf8(&message[3..]).unwrap();
+                let (name, nonce) = first[2..].split_once(',').unwrap();
+                let salt = encoded(passwords(name).first().map_or(&[0], |it| &it.salt[..]));
+                let challenge = format!("{nonce}x,s={salt},i=4096");
+                (login.name, login.exchanged) = (name.to_owned(), format!("{first},{challenge}"));
+                Response::ScramServerFirst {
+                    message: challenge.into(),
+                }
+            }
+            Request::ScramClientFinal { message } => {
+                let (last, proof) = str::from_utf8(message).unwrap().split_once(",p=").unwrap();
+                let proof = decoded(&json!(proof)).unwrap().try_into().unwrap();
+                let all = format!("{},{last}", login.exchanged);
+                let signature = passwords(&login.name)
+                    .iter()
+                    .find_map(|it| it.verify(&all, &proof));
+                login.is_done = signature.is_some();
+                let message = signature.map_or("e=wrong password".to_owned(), |it| {
+                    format!("v={}", encoded(&it))
+                });
+                Response::ScramServerFinal {
+                    message: message.into(),
+                    session_id: None,
+                    expires_in: None,
+                }
+            }
+            Request::Handshake { .. } | Request::Ping => return None,
+            _ if policy.mode == Mode::Audit || login.is_done && policy.is_admin(&login.name) => {
+                return None;
+            }
+            _ => Response::Error {
+                message: "AUTHENTICATION_REQUIRED".to_owned(),
+            },
+        })
+    }
+}

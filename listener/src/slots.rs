@@ -50,11 +50,16 @@ impl Slots {
 
 impl Slot {
     /// Runs `work`, and then frees the slot. `None`: the slot was lost first.
-    pub async fn hold<T>(self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn hold<T>(mut self, work: impl Future<Output = T>) -> Option<T> {
+        self.keep(work).await
+    }
+
+    /// Runs `work`, and keeps the slot for more. After `None`, the connection must be closed.
+    pub async fn keep<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             result = work => Some(result),
-            Ok(()) = self.0 => None,
+            Ok(()) = &mut self.0, if !self.0.is_terminated() => None,
         }
     }
 }

@@ -28,6 +28,14 @@ pub(crate) async fn connect(source: Ipv4Addr, broker: SocketAddrV4) -> io::Resul
     timeout(CONNECT_TIMEOUT, socket.connect(broker.into())).await?
 }
 
+/// The broker sends the length of an answer, and the rest only when that is acknowledged, which
+/// Linux delays by 40 ms.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub(crate) fn acknowledge(broker: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    let _ = broker.set_quickack(true);
+}
+
 /// Waits until the port refuses connections. No other error proves that the broker closed it.
 pub(crate) async fn closed(port: SocketAddrV4) {
     let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

@@ -11,8 +11,8 @@ use tracing::{info, warn};
 use crate::files::{Files, Paths};
 use crate::tls::Tls;
 
-/// The answer of `/proxy/status`.
-#[derive(Default, PartialEq, Serialize)]
+/// A part of the answer of `/proxy/status`.
+#[derive(Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Status {
     files: String,
     error: Option<String>,

@@ -1,26 +1,36 @@
-//! The client port: TLS only.
+//! The client port.
 
+use std::io;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rivven_listener::{Slot, Slots};
+use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
+use crate::access::{Gate, Identity};
 use crate::addresses::Addresses;
 use crate::certificates::Current;
+use crate::frames::Stream;
+use crate::inspect::{Inspector, Session, Upstream};
 use crate::listener::{self, Connection};
 use crate::shutdown::Shutdown;
-use crate::{broker, relay};
+use crate::{broker, relay, tls};
 
 /// rustls buffers up to 64 KiB for each.
 const MAX_HANDSHAKES: usize = 512;
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(crate) struct ClientPort {
     pub(crate) broker: SocketAddrV4,
     pub(crate) addresses: Addresses,
-    pub(crate) certificates: watch::Receiver<Current>,
+    pub(crate) tls: Option<(watch::Receiver<Current>, ServerName<'static>)>,
+    pub(crate) inspector: Option<Inspector>,
+    pub(crate) gate: Option<Arc<Gate>>,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -33,13 +43,45 @@ impl ClientPort {
         .await;
     }
 
-    async fn handle(self: Arc<Self>, stream: TcpStream, client: IpAddr, slot: Slot) -> Result<()> {
-        let acceptor = self.certificates.borrow().tls.clients.clone();
-        let stream = match listener::hold(slot, listener::handshake(stream, acceptor)).await? {
-            Connection::Tls(stream) => stream,
-            Connection::Plaintext(_) => bail!("the client sent plaintext: turn on TLS in it"),
-            Connection::Closed => return Ok(()),
+    async fn handle(
+        self: Arc<Self>,
+        stream: TcpStream,
+        client: IpAddr,
+        mut slot: Slot,
+    ) -> Result<()> {
+        let mut login = None;
+        let stream: Box<dyn Stream> = if let Some((certificates, name)) = &self.tls {
+            let acceptor = certificates.borrow().tls.clients.clone();
+            let stream = match listener::hold(&mut slot, listener::handshake(stream, acceptor))
+                .await?
+            {
+                Connection::Tls(stream) => stream,
+                Connection::Plaintext(_) => bail!("the client sent plaintext: turn on TLS in it"),
+                Connection::Closed => return Ok(()),
+            };
+            if let (Some(_), Some([leaf, ..])) =
+                (&self.gate, stream.get_ref().1.peer_certificates())
+            {
+                login = tls::login(leaf, name);
+            }
+            stream
+        } else {
+            Box::new(stream)
         };
+        let Some(inspector) = &self.inspector else {
+            drop(slot);
+            return self.relay(stream, client).await;
+        };
+        let identity = Identity::new(self.gate.as_deref(), client, self.tls.is_some(), login);
+        let session = Session::new(inspector, &identity, stream);
+        match Box::pin(self.inspect(session, &identity, client, slot)).await {
+            // One side has closed the connection.
+            Err(error) if error.is::<io::Error>() => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn relay(&self, stream: impl Stream, client: IpAddr) -> Result<()> {
         let running = self.shutdown.register();
         let lease = self.addresses.lease(client)?;
         let broker = broker::connect(lease.source, self.broker)
@@ -47,5 +89,36 @@ impl ClientPort {
             .context("cannot connect to the broker")?;
         relay::run(stream, broker, running).await;
         Ok(())
+    }
+
+    async fn inspect(
+        &self,
+        mut session: Session<'_, impl Stream>,
+        identity: &Identity<'_>,
+        client: IpAddr,
+        mut slot: Slot,
+    ) -> Result<()> {
+        // Until its login, a client counts as a handshake and takes no connection of the broker.
+        let admit = async {
+            let admitted = timeout(LOGIN_TIMEOUT, session.admit()).await.ok();
+            let admitted = admitted.context("the client did not log in within a minute")?;
+            if admitted.is_err() {
+                session.close().await;
+            }
+            admitted
+        };
+        listener::hold(&mut slot, admit).await?;
+        drop(slot);
+        let mut running = self.shutdown.register();
+        let lease = self.addresses.lease(client)?;
+        let broker = Upstream::connect(lease.source, self.broker).await?;
+        let result = tokio::select! {
+            biased;
+            revoked = identity.watch_revocation() => revoked,
+            ended = session.serve(broker) => ended,
+            () = running.overdue() => return Ok(()),
+        };
+        session.close().await;
+        result
     }
 }

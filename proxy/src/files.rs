@@ -67,20 +67,7 @@ impl Paths {
 
     /// One file and a rename, so that a kill cannot leave a certificate with another's key.
     pub(crate) fn save(&self, files: &Files) -> Result<()> {
-        let path = self.state_dir.join(SAVED);
-        let temporary = path.with_extension("tmp");
-        let write = || {
-            File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&temporary)?
-                .write_all(&serde_json::to_vec(files)?)?;
-            Ok(fs::rename(&temporary, &path)?)
-        };
-        // After a restart, the older copy could bring back a CA that was removed.
-        write().inspect_err(|_| drop(fs::remove_file(&path)))
+        replace(&self.state_dir.join(SAVED), &serde_json::to_vec(files)?)
     }
 
     pub(crate) fn saved(&self) -> Option<Files> {
@@ -89,6 +76,23 @@ impl Paths {
         // A copy from a run without --client-ca must not turn mutual TLS off.
         (files.client_ca.is_some() == self.client_ca.is_some()).then_some(files)
     }
+}
+
+/// Replaces a saved copy in one step, or else removes it.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
+    let temporary = path.with_extension("tmp");
+    let write = || {
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary)?
+            .write_all(content)?;
+        Ok(fs::rename(&temporary, path)?)
+    };
+    // After a restart, the older copy could bring back a CA or a user that was removed.
+    write().inspect_err(|_| drop(fs::remove_file(path)))
 }
 
 fn read(path: &Path) -> Content {

@@ -1,37 +1,60 @@
-//! The HTTP port: the broker's whole API with TLS, and only health and metrics without.
+//! The HTTP port: the broker's API and the proxy's own paths. If TLS is on, most of it needs TLS.
 
 use std::convert::Infallible;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use anyhow::Result;
-use http_body_util::Either;
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
+use futures::{StreamExt, stream};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, BodyStream, Either, StreamBody};
+use hyper::body::{Bytes, Frame, Incoming};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE,
+};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rivven_broker_client::access;
 use rivven_listener::Slots;
+use serde::Serialize;
+use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::access::Gate;
 use crate::broker::{self, OWN_SOURCE};
-use crate::certificates::Current;
+use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
+use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
 
 const MAX_CONNECTIONS: usize = 128;
 const MAX_CONNECTIONS_PER_IP: usize = 64;
 const MAX_BUFFER: usize = 32 * 1024;
 const NEEDS_TLS: &str = "This request needs TLS: use https:// on the same port. Only GET /health and GET /metrics work without it.";
+const NEEDS_TOKEN: &str =
+    "This request needs the cluster's token: send Authorization: Bearer TOKEN.";
 
-type Body = Either<Incoming, String>;
+type Body = Either<UnsyncBoxBody<Bytes, hyper::Error>, String>;
+
+/// The answer of `/proxy/status`.
+#[derive(Serialize)]
+struct Status {
+    #[serde(flatten)]
+    certificates: certificates::Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<access::Status>,
+}
 
 pub(crate) struct HttpPort {
     pub(crate) broker: SocketAddrV4,
     pub(crate) broker_http: SocketAddrV4,
-    pub(crate) certificates: watch::Receiver<Current>,
+    pub(crate) certificates: Option<watch::Receiver<Current>>,
+    pub(crate) gate: Option<Arc<Gate>>,
+    pub(crate) metrics: Option<Arc<Metrics>>,
+    pub(crate) token: Option<String>,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -39,14 +62,19 @@ impl HttpPort {
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let slots = Slots::new(MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS);
         // Anybody can finish a handshake here, so a connection needs its slot to the end.
-        listener::serve(listener, slots, |stream, _, slot| {
-            listener::hold(slot, self.clone().handle(stream))
+        listener::serve(listener, slots, |stream, _, mut slot| {
+            let port = self.clone();
+            async move { listener::hold(&mut slot, port.handle(stream)).await }
         })
         .await;
     }
 
     async fn handle(self: Arc<Self>, stream: TcpStream) -> Result<()> {
-        let acceptor = self.certificates.borrow().tls.http.clone();
+        let Some(certificates) = &self.certificates else {
+            self.serve_request(stream, false).await;
+            return Ok(());
+        };
+        let acceptor = certificates.borrow().tls.http.clone();
         match listener::handshake(stream, acceptor).await? {
             Connection::Tls(stream) => self.serve_request(stream, true).await,
             Connection::Plaintext(stream) => self.serve_request(stream, false).await,
@@ -80,6 +108,7 @@ impl HttpPort {
     async fn route(&self, request: Request<Incoming>, tls: bool) -> Result<Response<Body>> {
         // The whole target, so that a query or a host in it matches nothing.
         let target = request.uri().to_string();
+        let serves_all = tls || self.certificates.is_none();
         match (request.method(), target.as_str()) {
             (&Method::GET, "/proxy/live") => Ok(text(StatusCode::OK, "live")),
             (&Method::GET, "/proxy/ready") => {
@@ -87,21 +116,54 @@ impl HttpPort {
                 Ok(text(StatusCode::OK, "ready"))
             }
             (&Method::GET, "/proxy/status") => {
-                let status = serde_json::to_string(&self.certificates.borrow().status)?;
+                let status = serde_json::to_string(&self.status())?;
                 Ok(response(StatusCode::OK, "application/json", status))
             }
-            _ if tls => self.forward(request.map(Either::Left)).await,
-            (&Method::GET, "/health" | "/metrics") => {
-                // A new request, so that no header or body of a plaintext client reaches the broker.
-                let request = Request::get(target).header(HOST, self.broker_http.to_string());
-                self.forward(request.body(Either::Right(String::new()))?)
-                    .await
+            (&Method::GET, "/proxy/refusals") if serves_all => self.refusals(&request),
+            (&Method::GET, "/metrics") if let Some(metrics) = &self.metrics => {
+                Ok(append(self.get(&target).await?, metrics.clone()))
             }
+            _ if serves_all => Ok(self.forward(request.map(streamed)).await?.map(streamed)),
+            (&Method::GET, "/health" | "/metrics") => Ok(self.get(&target).await?.map(streamed)),
             _ => Ok(text(StatusCode::FORBIDDEN, NEEDS_TLS)),
         }
     }
 
-    async fn forward(&self, request: Request<Body>) -> Result<Response<Body>> {
+    fn status(&self) -> Status {
+        let certificates = self
+            .certificates
+            .as_ref()
+            .map(|current| current.borrow().status.clone());
+        Status {
+            certificates: certificates.unwrap_or_default(),
+            access: self.gate.as_deref().map(Gate::status),
+        }
+    }
+
+    fn refusals(&self, request: &Request<Incoming>) -> Result<Response<Body>> {
+        let header = request.headers().get(AUTHORIZATION);
+        let given = header.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        let tokens = given.zip(self.token.as_ref());
+        if !tokens.is_some_and(|(given, token)| given.ct_eq(token.as_bytes()).into()) {
+            let mut refusal = text(StatusCode::UNAUTHORIZED, NEEDS_TOKEN);
+            refusal
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            return Ok(refusal);
+        }
+        let refusals = self.gate.as_deref().map(Gate::refusals);
+        let list = serde_json::to_string(&refusals.unwrap_or_default())?;
+        Ok(response(StatusCode::OK, "application/json", list))
+    }
+
+    /// Makes a new request, so that no header or body of a plaintext client reaches the broker.
+    async fn get(&self, path: &str) -> Result<Response<Incoming>> {
+        let request = Request::get(path).header(HOST, self.broker_http.to_string());
+        self.forward(request.body(Either::Right(String::new()))?)
+            .await
+    }
+
+    async fn forward(&self, request: Request<Body>) -> Result<Response<Incoming>> {
         let stream = broker::connect(OWN_SOURCE, self.broker_http).await?;
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(MAX_BUFFER)
@@ -109,8 +171,25 @@ impl HttpPort {
             .await?;
         // It ends when the response is complete or dropped.
         tokio::spawn(connection);
-        Ok(sender.send_request(request).await?.map(Either::Left))
+        Ok(sender.send_request(request).await?)
     }
+}
+
+fn streamed(body: Incoming) -> Body {
+    Either::Left(body.boxed_unsync())
+}
+
+/// Appends the proxy's metrics to the broker's.
+fn append(mut response: Response<Incoming>, metrics: Arc<Metrics>) -> Response<Body> {
+    if response.status() != StatusCode::OK {
+        return response.map(streamed);
+    }
+    response.headers_mut().remove(CONTENT_LENGTH);
+    // The broker's last line may lack its end.
+    let chunks = ["\n".to_owned()].into_iter().chain(metrics.text());
+    let own = stream::iter(chunks.map(|chunk| Ok(Frame::data(chunk.into()))));
+    response
+        .map(|body| Either::Left(StreamBody::new(BodyStream::new(body).chain(own)).boxed_unsync()))
 }
 
 fn text(status: StatusCode, line: &str) -> Response<Body> {

@@ -49,19 +49,25 @@ pub(crate) async fn serve<F>(
     F: Future<Output = Result<()>> + Send + 'static,
 {
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                let client = peer.ip().to_canonical();
-                // Boxed, or the task would have room for it twice.
-                let connection = Box::pin(handle(stream, client, slots.take(client)));
-                tokio::spawn(async move {
-                    if let Err(error) = connection.await {
-                        log::limited(format_args!("closed a connection from {client}: {error:#}"));
-                    }
-                });
-                // A burst waits in the kernel's queue, instead of displacing its own handshakes.
-                tokio::task::yield_now().await;
+        let (stream, peer) = accept(&listener).await;
+        let client = peer.ip().to_canonical();
+        // Boxed, or the task would have room for it twice.
+        let connection = Box::pin(handle(stream, client, slots.take(client)));
+        tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                log::limited(format_args!("closed a connection from {client}: {error:#}"));
             }
+        });
+        // A burst waits in the kernel's queue, instead of displacing its own handshakes.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Waits out errors, such as a lack of descriptors.
+pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
             Err(error) => {
                 log::limited(format_args!("cannot accept a connection: {error}"));
                 sleep(Duration::from_millis(100)).await;
@@ -71,9 +77,9 @@ pub(crate) async fn serve<F>(
 }
 
 /// Runs `work`, and fails if a newer connection takes the slot first.
-pub(crate) async fn hold<T>(slot: Slot, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let result = slot.hold(work).await;
-    result.context("too many unfinished handshakes or HTTP requests")?
+pub(crate) async fn hold<T>(slot: &mut Slot, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let result = slot.keep(work).await;
+    result.context("too many unfinished handshakes, logins or HTTP requests")?
 }
 
 pub(crate) enum Connection {

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rivven_protocol::MAX_NAME_LEN;
 use tracing_subscriber::EnvFilter;
 
 const WARNINGS_PER_SECOND: u64 = 5;
@@ -29,4 +30,9 @@ pub(crate) fn limited(message: impl Display) {
         WARNINGS_PER_SECOND => tracing::warn!("{message} (no more warnings in this second)"),
         _ => {}
     }
+}
+
+/// A name from a client, cut short and made safe for logs and terminals.
+pub(crate) fn printable(name: &str) -> String {
+    name[..name.floor_char_boundary(MAX_NAME_LEN)].replace(char::is_control, "?")
 }

@@ -1,16 +1,22 @@
-//! Terminates TLS for a broker that listens on loopback in the same pod.
+//! Adds TLS, logins and access rules to a broker that listens on loopback in the same pod.
 
+mod access;
 mod addresses;
 mod broker;
 mod certificates;
 mod clients;
 mod files;
+mod forward;
+mod frames;
 mod http;
+mod inspect;
 mod listener;
 mod log;
-
+mod metrics;
+mod random;
 mod relay;
 mod shutdown;
+mod target;
 mod tls;
 
 use std::net::{SocketAddr, SocketAddrV4};
@@ -18,56 +24,87 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Result;
-use clap::Parser;
+use anyhow::{Context, Result};
+use clap::{Args, Parser, Subcommand};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::pki_types::ServerName;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use crate::access::{Gate, PolicyFile};
 use crate::addresses::Addresses;
 use crate::certificates::Certificates;
 use crate::clients::ClientPort;
 use crate::files::Paths;
 use crate::http::HttpPort;
+use crate::inspect::{Advertised, Inspector};
+use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
 
-/// Terminates TLS for a Rivven broker that listens on loopback.
+/// Adds TLS, logins and access rules to a Rivven broker that listens on loopback.
 #[derive(Parser)]
-#[command(version)]
+#[command(version, args_conflicts_with_subcommands = true)]
+struct CommandLine {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    proxy: Option<Arguments>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Runs beside a client, and adds TLS and a login to its connections.
+    Forward(forward::Arguments),
+}
+
+#[derive(Args)]
+#[command(group = clap::ArgGroup::new("frames").args(["inspect", "access"]).multiple(true))]
 struct Arguments {
-    /// Where clients connect with TLS. `[::]:PORT` serves both IPv4 and IPv6.
+    /// Where clients connect. `[::]:PORT` serves both IPv4 and IPv6.
     #[arg(long, value_name = "ADDRESS")]
     listen: SocketAddr,
     /// The broker's client port.
     #[arg(long, value_name = "ADDRESS", value_parser = broker::parse_address)]
     broker: SocketAddrV4,
-    /// Where HTTPS is served, and plaintext HTTP for probes and metrics.
+    /// Where the broker's HTTP API, probes and metrics are served.
     #[arg(long, value_name = "ADDRESS")]
     http_listen: SocketAddr,
     /// The broker's HTTP port.
     #[arg(long, value_name = "ADDRESS", value_parser = broker::parse_address)]
     broker_http: SocketAddrV4,
-    /// Contains tls.crt, tls.key and optionally ca.crt. They are read every second.
-    #[arg(long, value_name = "DIR")]
-    certificate_dir: PathBuf,
+    /// Turns on TLS. Contains tls.crt, tls.key and optionally ca.crt. They are read every second.
+    #[arg(long, value_name = "DIR", requires = "server_name")]
+    certificate_dir: Option<PathBuf>,
     /// Requires a client certificate of this CA or of ca.crt on the client port.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "certificate_dir")]
     client_ca: Option<PathBuf>,
     /// The name that the certificate must be valid for.
-    #[arg(long, value_name = "HOST", value_parser = |host: &str| ServerName::try_from(host.to_owned()))]
-    server_name: ServerName<'static>,
-    /// Keeps the last valid certificate and its private key for a restart. Use a tmpfs.
+    #[arg(long, value_name = "HOST", requires = "certificate_dir", value_parser = |host: &str| ServerName::try_from(host.to_owned()))]
+    server_name: Option<ServerName<'static>>,
+    /// Keeps the last valid certificate, private key and access policy for a restart. Use a tmpfs.
     #[arg(long, value_name = "DIR")]
     state_dir: PathBuf,
     /// The limit of connections to the client port from one address.
     #[arg(long, value_name = "N")]
     max_connections_per_ip: usize,
+    /// Reads requests: chooses producer ids, refuses harmful frames and counts metrics.
+    #[arg(long)]
+    inspect: bool,
+    /// Requires logins and applies the rules in this JSON file, which may change. Implies --inspect.
+    #[arg(long, value_name = "FILE")]
+    access: Option<PathBuf>,
+    /// The broker's limit for one request.
+    #[arg(long, value_name = "N", default_value_t = rivven_protocol::MAX_MESSAGE_SIZE)]
+    max_request_bytes: usize,
+    /// Replaces the broker's loopback address in the cluster's metadata.
+    #[arg(long, value_name = "HOST:PORT", requires = "frames")]
+    advertise: Option<Advertised>,
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = CommandLine::parse();
     log::init();
     match run(arguments).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -78,27 +115,66 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn run(arguments: Arguments) -> Result<()> {
+async fn run(arguments: CommandLine) -> Result<()> {
     // First, because the kernel drops a signal that PID 1 has no handler for.
-    let mut terminate = signal(SignalKind::terminate())?;
+    let terminate = signal(SignalKind::terminate())?;
     raise_file_limit();
-    let paths = Paths {
-        certificate_dir: arguments.certificate_dir,
-        client_ca: arguments.client_ca,
-        state_dir: arguments.state_dir,
+    match arguments.command {
+        Some(Command::Forward(arguments)) => forward::run(arguments, terminate).await,
+        None => {
+            serve(
+                arguments.proxy.context("flags are missing: see --help")?,
+                terminate,
+            )
+            .await
+        }
+    }
+}
+
+async fn serve(arguments: Arguments, mut terminate: Signal) -> Result<()> {
+    let (mut tls, mut watchers) = (None, JoinSet::new());
+    if let Some((certificate_dir, name)) = arguments.certificate_dir.zip(arguments.server_name) {
+        let paths = Paths {
+            certificate_dir,
+            client_ca: arguments.client_ca,
+            state_dir: arguments.state_dir.clone(),
+        };
+        let certificates = Certificates::load(paths, name.clone())?;
+        tls = Some((certificates.subscribe(), name));
+        watchers.spawn(certificates.watch());
+    }
+    let metrics = Arc::new(Metrics::default());
+    let gate = arguments.access.map(|path| {
+        let file = PolicyFile::load(path, &arguments.state_dir);
+        let gate = Gate::new(file.subscribe(), metrics.clone());
+        watchers.spawn(file.watch());
+        Arc::new(gate)
+    });
+    let inspects = arguments.inspect || gate.is_some();
+    let inspector = || {
+        Inspector::new(
+            arguments.max_request_bytes,
+            arguments.advertise,
+            metrics.clone(),
+        )
     };
-    let certificates = Certificates::load(paths, arguments.server_name)?;
+    let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
     let shutdown = Shutdown::default();
     let clients = Arc::new(ClientPort {
         broker: arguments.broker,
         addresses: Addresses::new(arguments.max_connections_per_ip),
-        certificates: certificates.subscribe(),
+        tls: tls.clone(),
+        inspector: inspects.then(inspector).transpose()?,
+        gate: gate.clone(),
         shutdown: shutdown.clone(),
     });
     let http = Arc::new(HttpPort {
         broker: arguments.broker,
         broker_http: arguments.broker_http,
-        certificates: certificates.subscribe(),
+        certificates: tls.map(|(certificates, _)| certificates),
+        gate,
+        metrics: inspects.then_some(metrics),
+        token: token.filter(|token| !token.is_empty()),
         shutdown: shutdown.clone(),
     });
     let client_listener = listener::bind(arguments.listen)?;
@@ -113,7 +189,7 @@ async fn run(arguments: Arguments) -> Result<()> {
     tokio::select! {
         () = clients.serve(client_listener, arguments.max_connections_per_ip) => {}
         () = http.serve(http_listener) => {}
-        () = certificates.watch() => {}
+        Some(ended) = watchers.join_next() => ended?,
         () = broker_stopped => {}
     }
     shutdown.drain().await;

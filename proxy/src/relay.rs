@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::broker::acknowledge;
 use crate::shutdown::Running;
 
 /// The largest TLS record.
@@ -79,10 +80,7 @@ async fn read_broker(broker: &TcpStream) -> Option<Vec<u8>> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Ok(0) | Err(_) => return None,
             Ok(length) => {
-                // The broker sends the length of an answer, and the rest only when that is
-                // acknowledged, which Linux delays by 40 ms.
-                #[cfg(target_os = "linux")]
-                let _ = broker.set_quickack(true);
+                acknowledge(broker);
                 // On loopback the rest has arrived by now, and can go into the same TLS record. If
                 // the connection has ended instead, the next read sees that too.
                 if length < CHUNK {

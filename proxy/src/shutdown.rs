@@ -6,6 +6,8 @@ use tokio::sync::watch;
 
 /// How long a client that does not read can delay the exit.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the broker serves open connections after it has closed its ports.
+const BROKER_DRAIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Default)]
 pub(crate) struct Shutdown(watch::Sender<bool>);
@@ -26,6 +28,12 @@ impl Shutdown {
 }
 
 impl Running {
+    /// Returns when the process wants to exit, and only a stalled client can still be connected.
+    pub(crate) async fn overdue(&mut self) {
+        let _ = self.0.wait_for(|draining| *draining).await;
+        tokio::time::sleep(BROKER_DRAIN + STALL_TIMEOUT).await;
+    }
+
     /// Runs `work`, with a timeout that only starts when the process wants to exit.
     pub(crate) async fn unless_stalled<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let stalled = async {

@@ -5,17 +5,21 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use chrono::{DateTime, Utc};
 use rivven_broker_client::pem;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 
 use crate::files::Files;
+use crate::log::printable;
 
 #[derive(Clone)]
 pub(crate) struct Tls {
@@ -85,6 +89,22 @@ impl Tls {
     }
 }
 
+/// The login that a verified client certificate stands for: its common name.
+pub(crate) fn login(certificate: &CertificateDer<'_>, broker: &ServerName<'_>) -> Option<String> {
+    // Backups and workers present the brokers' certificate, and must not share its name's rights.
+    if verify_server_name(&ParsedCertificate::try_from(certificate).ok()?, broker).is_ok() {
+        return None;
+    }
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let subject = certificate.tbs_certificate().subject();
+    // Of several names, the issuer may have checked only one.
+    let names = subject.iter().filter(|part| part.oid == COMMON_NAME);
+    let name = String::from(subject.common_name().ok()??);
+    // A colon marks the operator's own logins, and `*` stands for everybody.
+    let is_valid = !name.is_empty() && !name.contains([':', '*']) && printable(&name) == name;
+    (is_valid && names.count() == 1).then_some(name)
+}
+
 fn roots(files: &Files, chain: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
     let ca = files.ca.as_ref()?;
     let mut trusted = if !ca.trim_ascii().is_empty() {
@@ -124,6 +144,6 @@ fn acceptor(
     Ok(Arc::new(config).into())
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

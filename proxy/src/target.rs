@@ -1,0 +1,116 @@
+//! Where the forwarder connects, and as whom. Nothing is cached, so renewed files apply at once.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Error, Result, ensure};
+use rivven_broker_client::pem;
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::tls;
+
+#[derive(clap::Args)]
+pub(crate) struct Target {
+    /// A user's mounted Secret, with username, password, address and optionally ca.crt. The other
+    /// flags override its files.
+    #[arg(long, value_name = "DIR")]
+    user_dir: Option<PathBuf>,
+    /// The cluster's client port.
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "user_dir")]
+    broker: Option<String>,
+    /// Logs in as this user, with SCRAM-SHA-256.
+    #[arg(long, value_name = "NAME", requires = "password_file")]
+    username: Option<String>,
+    /// Contains the password. Newlines at its end are ignored.
+    #[arg(long, value_name = "FILE", requires = "username")]
+    password_file: Option<PathBuf>,
+    /// Turns on TLS, and trusts the CAs in this file.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// The name in the broker's certificate, if it is not the host of the address.
+    #[arg(long, value_name = "HOST")]
+    server_name: Option<String>,
+    /// A client certificate, for mutual TLS.
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// The private key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+}
+
+pub(crate) struct Login {
+    pub(crate) username: String,
+    pub(crate) password: String,
+}
+
+impl Target {
+    pub(crate) fn address(&self) -> Result<String> {
+        match (&self.broker, &self.user_dir) {
+            (None, Some(directory)) => read(&directory.join("address")),
+            (address, _) => address.clone().context("--broker is missing"),
+        }
+    }
+
+    pub(crate) fn server_name<'a>(&'a self, address: &'a str) -> &'a str {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        self.server_name
+            .as_deref()
+            .unwrap_or(host.trim_matches(['[', ']']))
+    }
+
+    pub(crate) fn login(&self) -> Result<Option<Login>> {
+        let (username, password) = match (&self.username, &self.password_file, &self.user_dir) {
+            (Some(username), Some(file), _) => (username.clone(), read(file)?),
+            (.., Some(directory)) => (
+                read(&directory.join("username"))?,
+                read(&directory.join("password"))?,
+            ),
+            _ => return Ok(None),
+        };
+        Ok(Some(Login { username, password }))
+    }
+
+    pub(crate) fn tls(&self) -> Result<Option<ClientConfig>> {
+        let Some(ca) = self.authorities()? else {
+            ensure!(
+                self.cert.is_none() && self.server_name.is_none(),
+                "--cert and --server-name need TLS: add --ca"
+            );
+            return Ok(None);
+        };
+        let mut roots = RootCertStore::empty();
+        for root in pem::authorities("the CA file", ca.as_bytes()).map_err(Error::msg)? {
+            roots.add(root)?;
+        }
+        let builder = ClientConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
+            return Ok(Some(builder.with_no_client_auth()));
+        };
+        let chain = pem::certificates("--cert", read(cert)?.as_bytes()).map_err(Error::msg)?;
+        let key = pem::private_key("--key", read(key)?.as_bytes()).map_err(Error::msg)?;
+        let config = builder.with_client_auth_cert(chain, key);
+        config.map(Some).context("--key is not the key of --cert")
+    }
+
+    fn authorities(&self) -> Result<Option<String>> {
+        let mounted = self
+            .user_dir
+            .as_ref()
+            .map(|directory| directory.join("ca.crt"));
+        Ok(match (&self.ca, mounted) {
+            (Some(file), _) => Some(read(file)?),
+            (None, Some(file)) if file.try_exists()? => {
+                Some(read(&file)?).filter(|pem| !pem.is_empty())
+            }
+            _ => None,
+        })
+    }
+}
+
+fn read(path: &Path) -> Result<String> {
+    let text =
+        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}

@@ -143,9 +143,9 @@ fn message(user: &str, need: Need) -> String {
         Need::Producer => {
             format!("CLUSTER_AUTHORIZATION_FAILED: user {user} may not Write any topic: {ACLS}")
         }
-        // On this error, a producer that is older than its login asks for a new id.
+        // Also has the broker's words for an id from before a restart, on which clients get a new one.
         Need::ProducerId(id) => format!(
-            "UNKNOWN_PRODUCER_ID: user {user} does not own producer id {id}: get one with InitProducerId"
+            "TRANSACTIONAL_ID_AUTHORIZATION_FAILED: user {user} does not own producer id {id} (UNKNOWN_PRODUCER_ID): create a new producer"
         ),
     }
 }

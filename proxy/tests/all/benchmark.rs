@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use rivven_protocol::{Request, Response};
 use rivven_test_support::wait::in_time;
-use rivven_test_support::wire::{exchange, publish};
+use rivven_test_support::wire::{exchange, publish, publish_batch};
+use serde_json::json;
 use tokio::net::TcpStream;
 
+use crate::support::access::{PASSWORD, log_in, policy};
 use crate::support::client::{Client, tcp};
 use crate::support::pod::Pod;
 
@@ -20,15 +22,20 @@ fn scale() -> u32 {
     std::env::var("RIVVEN_BENCHMARK_SCALE").map_or(1, |scale| scale.parse().unwrap())
 }
 
-/// Acknowledged records of 1 KiB per second. Each producer has one request in flight.
-async fn throughput<C: Client>(producers: &mut [C], between: impl Fn(&C)) -> f64 {
-    let (request, started) = (publish("t", 0, vec![b'x'; 1024]), Instant::now());
+/// Acknowledged records per second. Each producer has one request in flight.
+async fn throughput<C: Client>(
+    producers: &mut [C],
+    request: &Request,
+    between: impl Fn(&C),
+) -> f64 {
+    let started = Instant::now();
     let duration = Duration::from_millis(500) * scale();
     let produce = async |producer: &mut C| {
         let mut records = 0;
         while started.elapsed() < duration {
-            match exchange(producer, &request, &between).await.unwrap() {
+            match exchange(producer, request, &between).await.unwrap() {
                 Response::Published { .. } => records += 1,
+                Response::PublishedBatch { record_count, .. } => records += record_count,
                 Response::Throttled {
                     throttle_time_ms, ..
                 } => tokio::time::sleep(Duration::from_millis(throttle_time_ms)).await,
@@ -50,6 +57,7 @@ async fn producers_are_measured_against_plaintext_and_take_little_memory() {
         plain.push(tcp(2, pod.broker).await);
         secure.push(pod.connect(2).await);
     }
+    let record = publish("t", 0, vec![b'x'; 1024]);
     // Creates the topic.
     plain[0].request(&publish("t", 0, vec![0])).await.unwrap();
     // The proxy saves ordinary clients a delayed ACK on each answer, which hides its own cost.
@@ -63,8 +71,8 @@ async fn producers_are_measured_against_plaintext_and_take_little_memory() {
         let mut ratios = Vec::new();
         for pair in 0..scale() * 4 - 3 {
             let (direct, proxied) = (
-                throughput(&mut plain, acknowledge),
-                throughput(&mut secure, |_| {}),
+                throughput(&mut plain, &record, acknowledge),
+                throughput(&mut secure, &record, |_| {}),
             );
             let (direct, proxied) = if pair % 2 == 0 {
                 (direct.await, proxied.await)
@@ -88,8 +96,70 @@ async fn producers_are_measured_against_plaintext_and_take_little_memory() {
 }
 
 #[tokio::test]
+async fn rules_are_measured_against_the_byte_relay() {
+    let mut policy = policy();
+    for number in 0..1000 {
+        policy["topics"][format!("topic-{number}")] = json!({"analytics": ["Read"]});
+    }
+    // Small records are the most work for the proxy, which finds the end of each.
+    for (load, request) in [
+        ("single records", publish("orders", 0, vec![b'x'; 1024])),
+        (
+            "batches",
+            publish_batch("orders", 0, vec![vec![b'x'; 128]; 100]),
+        ),
+    ] {
+        let guarded = Pod::guarded(&policy).with_mutual_tls();
+        let relay = Pod {
+            broker: guarded.broker,
+            ..Pod::new()
+        };
+        let ((proxy, _broker), _relay) =
+            (guarded.start_with_orders().await, relay.start_proxy().await);
+        let mut sides = [Vec::new(), Vec::new()];
+        for client in (1..).take(PRODUCERS) {
+            let mut stream = guarded.connect(client).await;
+            log_in(&mut stream, "order-service", PASSWORD)
+                .await
+                .unwrap();
+            sides[0].push(relay.connect(client).await);
+            sides[1].push(stream);
+        }
+        let mut ratios = Vec::new();
+        for pair in 0..scale() as usize * 4 - 3 {
+            let mut rates = [0.0; 2];
+            for side in [pair % 2, 1 - pair % 2] {
+                rates[side] = throughput(&mut sides[side], &request, |_| {}).await;
+            }
+            let [relayed, checked] = rates;
+            println!("byte relay {relayed:.0} records/s, rules {checked:.0} records/s");
+            ratios.push(checked / relayed);
+        }
+        ratios.sort_by(f64::total_cmp);
+        let (median, pairs, peak) = (ratios[ratios.len() / 2], ratios.len(), proxy.peak_kib());
+        let check = if scale() > 1 {
+            "checked"
+        } else {
+            "not checked"
+        };
+        println!("{load}: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB");
+        assert!(peak < MAX_KIB);
+        assert!(scale() == 1 || median >= MIN_RATIO);
+    }
+}
+
+#[tokio::test]
 async fn idle_connections_take_little_memory() {
-    let pod = Pod::new();
+    for flags in [vec![], vec!["--inspect"]] {
+        measure_idle(Pod {
+            flags,
+            ..Pod::new()
+        })
+        .await;
+    }
+}
+
+async fn measure_idle(pod: Pod) {
     let (proxy, _broker) = pod.start().await;
     let (before, count) = (proxy.peak_kib(), 300 * scale());
     let mut open = Vec::new();
@@ -100,6 +170,9 @@ async fn idle_connections_take_little_memory() {
     }
     let peak = proxy.peak_kib();
     let each = peak.saturating_sub(before) / u64::from(count);
-    println!("{count} idle connections: {each} KiB each, peak RSS {peak} KiB");
+    println!(
+        "{count} idle connections {:?}: {each} KiB each, peak RSS {peak} KiB",
+        pod.flags
+    );
     assert!(peak < MAX_KIB);
 }

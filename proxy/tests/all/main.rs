@@ -5,6 +5,13 @@
 mod benchmark;
 mod certificates;
 mod closing;
+mod forwarder;
+mod frames;
 mod http;
 mod limits;
+mod logins;
+mod policies;
+mod producers;
+mod published;
+mod rights;
 mod support;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use rivven_protocol::{Request, Response};
 use rivven_test_support::wait::in_time;
-use rivven_test_support::wire::exchange;
+use rivven_test_support::wire::{exchange, receive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
@@ -32,6 +32,37 @@ pub(crate) async fn tls(connector: &TlsConnector, stream: TcpStream) -> io::Resu
 pub(crate) trait Client: AsyncRead + AsyncWrite + Unpin + Sized {
     async fn request(&mut self, request: &Request) -> io::Result<Response> {
         in_time(exchange(self, request, |_| {})).await
+    }
+
+    async fn answer(&mut self) -> Response {
+        Response::from_wire(&in_time(receive(self, |_| {})).await.unwrap())
+            .unwrap()
+            .0
+    }
+
+    async fn ok(&mut self, request: &Request) -> Response {
+        match self.request(request).await.unwrap() {
+            Response::Error { message } => panic!("{request:?}: {message}"),
+            response => response,
+        }
+    }
+
+    async fn fails(&mut self, request: &Request, reason: &str) {
+        match self.request(request).await.unwrap() {
+            Response::Error { message } if message.contains(reason) => {}
+            other => panic!("{request:?}: {other:?} instead of {reason}"),
+        }
+    }
+
+    /// Returns a producer's id and epoch.
+    async fn init(&mut self, producer_id: Option<u64>) -> (u64, u16) {
+        match self.ok(&Request::InitProducerId { producer_id }).await {
+            Response::ProducerIdInitialized {
+                producer_id,
+                producer_epoch,
+            } => (producer_id, producer_epoch),
+            other => panic!("{other:?}"),
+        }
     }
 
     async fn ping(&mut self) -> bool {

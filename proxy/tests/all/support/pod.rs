@@ -24,6 +24,8 @@ pub(crate) const TOKEN: &str = "token-of-the-test";
 pub(crate) struct Pod {
     pub(crate) ca: Ca,
     pub(crate) client_ca: Ca,
+    pub(crate) flags: Vec<&'static str>,
+    pub(crate) tls: bool,
     pub(crate) mutual: bool,
     pub(crate) dual_stack: bool,
     pub(crate) max_connections: u32,
@@ -51,6 +53,8 @@ impl Pod {
         let pod = Self {
             ca: Ca::new("brokers"),
             client_ca: Ca::new("clients"),
+            flags: Vec::new(),
+            tls: true,
             mutual: true,
             dual_stack: false,
             max_connections: 100,
@@ -101,10 +105,14 @@ impl Pod {
             .args(["--broker", &self.broker.to_string()])
             .args(["--http-listen", &self.http.to_string()])
             .args(["--broker-http", &self.broker_http.to_string()])
-            .args(["--certificate-dir", "tls", "--state-dir", "state"])
-            .args(["--server-name", HOST])
+            .args(["--state-dir", "state"])
+            .args(&self.flags)
+            .env("RIVVEN_CLUSTER_AUTH_TOKEN", TOKEN)
             .arg(format!("--max-connections-per-ip={}", self.max_connections))
             .args(self.mutual.then_some("--client-ca=tls/clients.crt"));
+        if self.tls {
+            command.args(["--certificate-dir", "tls", "--server-name", HOST]);
+        }
         Process::start(command, Signal::KILL)
     }
 

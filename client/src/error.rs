@@ -1,5 +1,7 @@
 //! Errors of a broker. They arrive as text only, so they are classified by prefix (observed on 0.0.22).
 
+use rivven_protocol::Response;
+
 /// Classes of refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the name says it")]
@@ -80,3 +82,29 @@ impl Refused {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RateLimited(pub(crate) String);
+
+/// The client lacks a login or a right, so the request had no effect. This is not a [`Refused`],
+/// because it says nothing about a topic or a record.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+#[non_exhaustive]
+pub struct Denied(pub(crate) String);
+
+impl Denied {
+    /// Returns the response, unless it denies the request.
+    pub fn check(response: Response) -> Result<Response, Self> {
+        let Response::Error { message } = &response else {
+            return Ok(response);
+        };
+        let remedy = match Class::of(message) {
+            Class::Unauthorized if message.contains("AUTHORIZATION_FAILED") => {
+                "grant the right; a new one can take two minutes to apply"
+            }
+            Class::Unauthorized => "log in with RIVVEN_USERNAME and RIVVEN_PASSWORD_FILE",
+            Class::LoggedOut => "connect again",
+            _ => return Ok(response),
+        };
+        let message = format!("the broker denied the request ({message}): {remedy}");
+        Err(Self(message))
+    }
+}

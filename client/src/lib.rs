@@ -3,6 +3,7 @@
 pub mod access;
 mod connection;
 mod error;
+mod login;
 pub mod net;
 pub mod pem;
 mod reader;
@@ -13,7 +14,8 @@ pub mod topic;
 pub mod wire;
 
 pub use connection::Connection;
-pub use error::{Class, RateLimited, Refused};
+pub use error::{Class, Denied, RateLimited, Refused};
+pub use login::Login;
 pub use reader::Reader;
 pub use requests::{COMMITS_PER_FLUSH, Client, Transport, UNEXPECTED};
 pub use topic::Partition;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::{Result, bail};
 use rivven_protocol::{BatchRecord, MessageData, Request, Response};
 
-use crate::error::Refused;
+use crate::error::{Denied, Refused};
 use crate::topic::Partition;
 
 /// The released broker writes offsets to disk only at every 50th commit, of any group.
@@ -27,7 +27,7 @@ pub trait Transport {
     ) -> impl Future<Output = Result<Response>> + Send;
 }
 
-/// Sends typed requests. An error response becomes [`Refused`].
+/// Sends typed requests. An error response becomes [`Denied`] or [`Refused`].
 #[non_exhaustive]
 pub struct Client<T> {
     /// What carries the requests.
@@ -42,13 +42,13 @@ impl<T: Transport> Client<T> {
 
     /// Sends any request.
     pub async fn request(&mut self, to: Option<&Partition>, request: Request) -> Result<Response> {
-        match self.transport.send(to, &request).await? {
+        match Denied::check(self.transport.send(to, &request).await?)? {
             Response::Error { message } => bail!(Refused(message)),
             response => Ok(response),
         }
     }
 
-    /// The names of all topics, sorted.
+    /// The names of all topics on which the login has a right, sorted.
     pub async fn topics(&mut self) -> Result<Vec<String>> {
         let Response::Topics { mut topics } = self.request(None, Request::ListTopics).await? else {
             bail!(UNEXPECTED)

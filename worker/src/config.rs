@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use rivven_broker_client::Login;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -41,6 +42,32 @@ pub(crate) struct Broker {
     pub(crate) max_connections: u64,
     #[serde(default)]
     pub(crate) tls: BrokerTls,
+    auth: Option<BrokerAuth>,
+    /// From `auth`, or else from the environment.
+    #[serde(skip)]
+    pub(crate) login: Option<Login>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BrokerAuth {
+    username: String,
+    password_path: PathBuf,
+}
+
+impl BrokerAuth {
+    fn from_environment() -> Option<Self> {
+        let [username, path] = ["RIVVEN_USERNAME", "RIVVEN_PASSWORD_FILE"]
+            .map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
+        // No error, because the variable may be meant for a placeholder in the file.
+        if username.is_some() != path.is_some() {
+            tracing::warn!("no login, as it needs both RIVVEN_USERNAME and RIVVEN_PASSWORD_FILE");
+        }
+        Some(Self {
+            username: username?,
+            password_path: path?.into(),
+        })
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -147,6 +174,12 @@ impl Config {
             config.broker.connection_timeout_ms > 0 && config.broker.request_timeout_ms > 0,
             "a timeout of 0 would end every request to the broker: raise it, or remove it"
         );
+        let auth = config
+            .broker
+            .auth
+            .take()
+            .or_else(BrokerAuth::from_environment);
+        config.broker.login = auth.map(|auth| Login::new(auth.username, auth.password_path));
         let tls = &config.broker.tls;
         if !tls.enabled && (tls.ca_path.is_some() || tls.cert_path.is_some()) {
             tracing::warn!(

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 pub use rivven_broker_client::Refused;
-use rivven_broker_client::{Client, Connection, Partition, RateLimited, Transport, UNEXPECTED};
+use rivven_broker_client::{
+    Client, Connection, Denied, Partition, RateLimited, Transport, UNEXPECTED,
+};
 use rivven_protocol::{BatchRecord, Request, Response, TopicConfigEntry};
 use tokio::time::{Instant, sleep};
 
-use super::tls::Tls;
+use super::access::Access;
 use crate::format::Record;
 use crate::format::point::{Groups, RecordId};
 
@@ -21,6 +23,8 @@ const ANSWER: Duration = Duration::from_mins(2);
 /// meanwhile.
 const AWAY: Duration = Duration::from_mins(2);
 const PACE: Duration = Duration::from_millis(500);
+/// The pause after a denial. The proxy slows down clients whose logins fail often.
+const DENIED_PACE: Duration = Duration::from_secs(2);
 /// How long a caller that retries by itself waits for an answer.
 const QUICK_ANSWER: Duration = Duration::from_secs(20);
 
@@ -30,13 +34,18 @@ pub struct Broker(pub(crate) Client<Link>);
 impl Broker {
     /// Connects to `HOST:PORT`.
     pub async fn connect(address: &str) -> Result<Self> {
-        Self::connect_with(address, &Tls::default()).await
+        Self::connect_with(address, &Access::default()).await
     }
 
-    pub(crate) async fn connect_with(address: &str, tls: &Tls) -> Result<Self> {
+    pub(crate) async fn connect_with(address: &str, access: &Access) -> Result<Self> {
+        if let Some(login) = &access.login {
+            // Waiting does not help with a wrong path.
+            login.check()?;
+        }
         let mut broker = Self(Client::new(Link {
             address: address.to_owned(),
-            tls: tls.clone(),
+            access: access.clone(),
+            denied_since: None,
             connection: None,
             retries: true,
             last_read: None,
@@ -45,11 +54,15 @@ impl Broker {
     }
 
     /// Waits for a broker that is starting.
-    pub(crate) async fn connect_within(address: &str, tls: &Tls, limit: Duration) -> Result<Self> {
+    pub(crate) async fn connect_within(
+        address: &str,
+        access: &Access,
+        limit: Duration,
+    ) -> Result<Self> {
         let began = Instant::now();
         loop {
-            match Self::connect_with(address, tls).await {
-                Err(_) if began.elapsed() < limit => sleep(PACE).await,
+            match Self::connect_with(address, access).await {
+                Err(error) if began.elapsed() < limit && !error.is::<Denied>() => sleep(PACE).await,
                 broker => return broker,
             }
         }
@@ -57,7 +70,7 @@ impl Broker {
 
     /// A second connection to the same broker.
     pub(crate) async fn another(&self) -> Result<Self> {
-        Self::connect_with(self.address(), &self.0.transport.tls).await
+        Self::connect_with(self.address(), &self.0.transport.access).await
     }
 
     /// Makes a broken connection an error at once.
@@ -74,7 +87,27 @@ impl Broker {
         self.0.request(None, Request::Ping).await.map(drop)
     }
 
-    /// The names of all topics, sorted.
+    /// Whether the broker denies a request, without waiting for the right.
+    pub(crate) async fn denies(&mut self, request: Request) -> Result<bool> {
+        let link = &mut self.0.transport;
+        let before = (std::mem::take(&mut link.access.wait), link.denied_since);
+        let answer = link.send(None, &request).await;
+        (link.access.wait, link.denied_since) = before;
+        match answer {
+            Err(error) if error.is::<Denied>() => Ok(true),
+            answer => answer.map(|_| false),
+        }
+    }
+
+    /// Whether a topic exists. Unlike the list of topics, this fails if the login may not see it.
+    pub(crate) async fn has_topic(&mut self, topic: &str) -> Result<bool> {
+        match self.partitions(topic).await {
+            Err(error) if error.is::<Refused>() => Ok(false),
+            count => Ok(count? > 0),
+        }
+    }
+
+    /// The names of all topics on which the login has a right, sorted.
     pub async fn topics(&mut self) -> Result<Vec<String>> {
         self.0.topics().await
     }
@@ -200,7 +233,9 @@ pub(crate) fn partition(topic: &str, index: u32) -> Partition {
 /// Reconnects, unless the broker has lost records meanwhile.
 pub(crate) struct Link {
     address: String,
-    tls: Tls,
+    access: Access,
+    /// The first denial. All requests share one wait, or it would be repeated for each partition.
+    denied_since: Option<Instant>,
     connection: Option<Connection>,
     retries: bool,
     last_read: Option<(Partition, RecordId)>,
@@ -235,6 +270,7 @@ impl Transport for Link {
                 self.last_read = Some((of.clone(), (&Record::from(last.clone())).into()));
             }
             match answer {
+                Err(error) if error.is::<Denied>() => self.wait_for_access(error).await?,
                 Err(error) if is_repeatable || error.is::<RateLimited>() => {
                     ensure!(self.retries && began.elapsed() < AWAY, error);
                     sleep(PACE).await;
@@ -246,6 +282,30 @@ impl Transport for Link {
 }
 
 impl Link {
+    /// Pauses, because a new login or right may not have reached the broker yet. Fails when the time
+    /// for that is over.
+    async fn wait_for_access(&mut self, denied: anyhow::Error) -> Result<()> {
+        let (wait, is_first) = (self.access.wait, self.denied_since.is_none());
+        let since = self.denied_since.get_or_insert_with(Instant::now);
+        ensure!(since.elapsed() < wait, denied);
+        if is_first {
+            eprintln!("retrying for up to {} s: {denied}", wait.as_secs());
+        }
+        sleep(DENIED_PACE).await;
+        Ok(())
+    }
+
+    async fn open(&self) -> Result<Connection> {
+        let (address, tls) = (&self.address, self.access.tls.client_config()?);
+        let mut connection = Connection::open(address, tls, "rivven-backup", CONNECT)
+            .await
+            .with_context(|| format!("no connection to a broker at {address}: check the address, the TLS options such as --tls-ca, and that the broker runs"))?;
+        if let Some(login) = &self.access.login {
+            login.log_in(&mut connection, QUICK_ANSWER).await?;
+        }
+        Ok(connection)
+    }
+
     /// Whether the broker still has the last record that was read, or has only later ones.
     async fn is_same(&mut self) -> Result<bool> {
         let (None, Some((of, last))) = (&self.connection, &self.last_read) else {
@@ -260,7 +320,9 @@ impl Link {
             isolation_level: None,
             max_wait_ms: None,
         };
-        let found = match self.once(&request).await? {
+        // After a denial the connection is intact, but must not pass for one that was compared.
+        let answer = self.once(&request).await;
+        let found = match answer.inspect_err(|_| self.connection = None)? {
             Response::Messages { messages } => messages.into_iter().next().map(Record::from),
             _ => None,
         };
@@ -272,15 +334,13 @@ impl Link {
         // Taken out: a connection on which half an answer may be left is not used again.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(address, self.tls.client_config()?, "rivven-backup", CONNECT)
-                .await
-                .with_context(|| format!("no connection to a broker at {address}: check the address, the TLS options such as --tls-ca, and that the broker runs"))?,
+            None => self.open().await?,
         };
         let limit = if self.retries { ANSWER } else { QUICK_ANSWER };
         let answer = connection.exchange(request, limit).await;
         let answer =
             answer.with_context(|| format!("the connection to the broker {address} broke"))?;
         self.connection = Some(connection);
-        Ok(answer)
+        Ok(Denied::check(answer)?)
     }
 }

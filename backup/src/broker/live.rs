@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use rivven_fsm::cluster::canary;
+use rivven_protocol::Request;
 
 use super::client::{Broker, Refused};
 use crate::format::point::{Groups, RecordId};
@@ -23,8 +24,27 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    pub async fn read(broker: &mut Broker, choice: &Selection) -> Result<Self> {
+    /// `known` are the topics that the broker had earlier.
+    pub async fn read(
+        broker: &mut Broker,
+        choice: &Selection,
+        known: Vec<&String>,
+    ) -> Result<Self> {
         let mut names: BTreeSet<_> = broker.topics().await?.into_iter().collect();
+        // The list lacks the topics that the login may not see. They must not pass for deleted.
+        let mut unlisted: BTreeSet<_> = choice.chosen.topics.iter().collect();
+        unlisted.retain(|name| !name.contains('*') && choice.has(name));
+        unlisted.extend(known);
+        unlisted.retain(|name| !names.contains(*name));
+        for name in unlisted {
+            let may_exist = if choice.has(name) {
+                broker.has_topic(name).await?
+            } else {
+                let topic = name.clone();
+                broker.denies(Request::GetMetadata { topic }).await?
+            };
+            names.extend(may_exist.then(|| name.clone()));
+        }
         let mut topics = BTreeMap::new();
         for name in &names {
             if !choice.has(name) {
@@ -77,6 +97,29 @@ async fn topic(broker: &mut Broker, name: &str) -> Result<LiveTopic> {
         bounds.push(broker.bounds(name, partition).await?);
     }
     Ok(LiveTopic { config, bounds })
+}
+
+/// A warning if the broker may leave wanted topics or groups out of its lists. It does not say so, but
+/// denies a request for an invented name unless the login's rights cover the pattern.
+pub(crate) async fn hidden(broker: &mut Broker, choice: &Selection) -> Result<Option<String>> {
+    const INVENTED: &str = "any-name";
+    let mut hidden = Vec::new();
+    for pattern in choice.patterns() {
+        let topic = pattern.replace('*', INVENTED);
+        if broker.denies(Request::GetMetadata { topic }).await? {
+            hidden.push(format!("Read on the topics {pattern}"));
+        }
+    }
+    let consumer_group = INVENTED.to_owned();
+    if broker
+        .denies(Request::DescribeGroup { consumer_group })
+        .await?
+    {
+        hidden.push("Describe on all groups".to_owned());
+    }
+    let rights = hidden.join(", ");
+    Ok((!hidden.is_empty())
+        .then(|| format!("only what the login may see is saved: grant it {rights}")))
 }
 
 /// The offsets of groups in the chosen topics. If the broker refuses to list them, the `saved` ones,

@@ -1,5 +1,6 @@
 //! Reads from and writes to a broker.
 
+pub(crate) mod access;
 mod client;
 pub(crate) mod live;
 pub(crate) mod reader;

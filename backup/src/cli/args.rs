@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::archive::owner::Identity;
+use crate::broker::access::{Access, LoginArgs};
 use crate::broker::tls::Tls;
 use crate::format::topics::Choice;
 use crate::maintain::prune::Keep;
@@ -37,9 +38,17 @@ pub(super) struct Cli {
     #[arg(long, global = true, value_name = "FILE")]
     pub result: Option<PathBuf>,
     #[command(flatten, next_help_heading = "TLS")]
-    pub tls: Tls,
+    tls: Tls,
+    #[command(flatten, next_help_heading = "Login")]
+    login: LoginArgs,
     #[command(flatten, next_help_heading = "Owner")]
     pub identity: Identity,
+}
+
+impl Cli {
+    pub fn access(&self) -> Access {
+        Access::new(&self.tls, &self.login)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -108,7 +117,7 @@ pub(super) struct FollowArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct CompareArgs {
-    /// The live broker. The TLS options are for this one only
+    /// The live broker. The TLS and login options are for this one only
     #[arg(long, value_name = "HOST:PORT", env = "RIVVEN_BROKER")]
     pub broker: String,
     /// The broker on the restored volume

@@ -16,7 +16,7 @@ use crate::archive::Archive;
 use crate::archive::manifest::Manifest;
 use crate::archive::missed::Summary;
 use crate::broker::Broker;
-use crate::broker::tls::Tls;
+use crate::broker::access::Access;
 use crate::failure::short_list;
 use crate::format::point::rfc3339;
 use crate::format::selection::Selection;
@@ -257,7 +257,7 @@ impl Run<'_> {
     async fn publish(&self, address: &str) -> Result<()> {
         let Self { args, printer, .. } = self;
         let (source, chosen) = self.load_to_publish(Moment::NewestWithExpired).await?;
-        let mut broker = Broker::connect_with(address, &self.cli.tls).await?;
+        let mut broker = Broker::connect_with(address, &self.cli.access()).await?;
         let published = publish::restore_from(&mut broker, &source, &chosen, args.dry_run).await;
         let (source, published) = match published {
             Err(error) if error.is::<Occupied>() && self.moment().is_none() => {
@@ -297,8 +297,8 @@ impl Run<'_> {
 }
 
 pub(super) async fn compare(cli: &Cli, args: &CompareArgs, printer: &Printer) -> Result<()> {
-    let mut restored = Broker::connect_within(&args.restored, &Tls::default(), STARTUP).await?;
-    let mut live = Broker::connect_within(&args.broker, &cli.tls, STARTUP).await?;
+    let mut restored = Broker::connect_within(&args.restored, &Access::default(), STARTUP).await?;
+    let mut live = Broker::connect_within(&args.broker, &cli.access(), STARTUP).await?;
     let compared = compare::compare(&mut live, &mut restored, &args.choice, args.until).await?;
     let text = format!(
         "{} records in {} topics are equal; the live broker has {} newer ones",

@@ -28,7 +28,7 @@ const MOST_REPORTED: usize = 20;
 
 pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> Result<()> {
     let (archive, keep) = (&Archive::open(&args.save.output)?, args.keep);
-    let mut broker = Broker::connect_with(&args.save.broker, &cli.tls).await?;
+    let mut broker = Broker::connect_with(&args.save.broker, &cli.access()).await?;
     let options = Options {
         identity: Some(&cli.identity),
         keep,
@@ -124,7 +124,8 @@ pub(super) async fn follow(cli: &Cli, args: &FollowArgs) -> Result<()> {
     }
     let settings = Settings {
         broker: args.save.broker.clone(),
-        tls: cli.tls.clone(),
+        // Each round tries again, and puts a denial into the status.
+        access: cli.access().without_waiting(),
         url: args.save.output.clone(),
         choice: Selection::with_checkpoints(&args.save.choice),
         identity: cli.identity.clone(),

@@ -35,6 +35,19 @@ impl Selection {
         self.chosen.has(topic) || self.checkpoints && is_checkpoint(topic)
     }
 
+    /// The patterns with a `*` that select topics.
+    pub fn patterns(&self) -> Vec<&str> {
+        if self.chosen.topics.is_empty() {
+            return vec!["*"];
+        }
+        let chosen = self.chosen.topics.iter().map(String::as_str);
+        let checkpoints = self.checkpoints.then_some("rivven-connect-state.*");
+        chosen
+            .filter(|it| it.contains('*'))
+            .chain(checkpoints)
+            .collect()
+    }
+
     pub fn is_everything(&self) -> bool {
         self.chosen.is_everything()
     }

@@ -34,10 +34,8 @@ pub(crate) async fn compare(
     until: Option<DateTime<Utc>>,
 ) -> Result<Compared> {
     let choice = &Selection::exactly(choice);
-    let (copy, original) = (
-        Live::read(restored, choice).await?,
-        Live::read(live, choice).await?,
-    );
+    let copy = Live::read(restored, choice, Vec::new()).await?;
+    let original = Live::read(live, choice, copy.topics.keys().collect()).await?;
     if let Some(message) = original.unmatched(choice) {
         bail!(message);
     }

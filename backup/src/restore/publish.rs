@@ -112,7 +112,13 @@ pub(crate) async fn restore_from(
     chosen: &Chosen,
     dry_run: bool,
 ) -> Result<Published> {
-    let existing = broker.topics().await?;
+    // Not from the list of topics, in which one that the login may not see would pass for absent.
+    let mut existing = Vec::new();
+    for name in chosen.topics.keys() {
+        if broker.has_topic(name).await? {
+            existing.push(name);
+        }
+    }
     let (known, new): (Vec<_>, Vec<_>) = chosen
         .topics
         .iter()

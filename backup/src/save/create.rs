@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use anyhow::{Context, Result, bail};
 use chrono::{DateTime, Utc};
+use rivven_broker_client::Denied;
 use serde::Serialize;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -163,10 +164,10 @@ async fn attempt(
         choice: choice.clone(),
         ..Notes::default()
     });
-    let mut incomplete = Vec::new();
+    let mut incomplete = Vec::from_iter(live::hidden(broker, choice).await?);
     // Before the ends of partitions: what groups have committed is then never beyond what is saved.
     manifest.point.groups = live::groups(broker, choice, &saved.groups, &mut incomplete).await?;
-    let live = Live::read(broker, choice).await?;
+    let live = Live::read(broker, choice, saved.topics.keys().collect()).await?;
     manifest.notes.unselected = Some(live.unselected(choice));
 
     let mut losses = loss::find(broker, &saved, &live).await?;
@@ -465,7 +466,7 @@ impl Run<'_> {
 /// What the broker refuses to read is noted, and the rest is saved.
 fn tolerate(read: Result<Vec<Record>>, error: &mut Option<String>) -> Result<Vec<Record>> {
     match read {
-        Err(refused) if refused.is::<Refused>() => {
+        Err(refused) if refused.is::<Refused>() || refused.is::<Denied>() => {
             *error = Some(refused.to_string());
             Ok(Vec::new())
         }

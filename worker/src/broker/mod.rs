@@ -78,6 +78,10 @@ impl Broker {
 
     /// Creates a topic unless it exists, and returns its number of partitions.
     pub(crate) async fn ensure_topic(&mut self, topic: &str, partitions: u32) -> Result<u32> {
+        // A topic that exists must not need the right to create it.
+        if let Some(count) = self.partitions(topic).await? {
+            return Ok(count);
+        }
         if let Err(error) = self.0.create_topic(topic, partitions).await
             && !Refused::is(&error, Class::AlreadyExists)
         {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use rivven_broker_client::{Class, Connection, Partition, RateLimited, Transport};
+use rivven_broker_client::{Class, Connection, Denied, Partition, RateLimited, Transport};
 use rivven_protocol::{Request, Response};
 
 use super::budget::{self, Counted};
@@ -181,6 +181,9 @@ impl Router {
             if error.is::<RateLimited>() {
                 budget::reduce();
             }
+            if error.is::<Denied>() {
+                return error;
+            }
             let advice = advice(&error, &address, config.tls.enabled);
             error.context(advice)
         })?;
@@ -208,7 +211,11 @@ async fn open(address: &str, config: &config::Broker) -> Result<Connection> {
     };
     let tls = tls.map(|tls| (tls, settings.server_name.as_deref()));
     let limit = Duration::from_millis(config.connection_timeout_ms);
-    Connection::open(address, tls, "rivven-worker", limit).await
+    let mut connection = Connection::open(address, tls, "rivven-worker", limit).await?;
+    if let Some(login) = &config.login {
+        login.log_in(&mut connection, limit).await?;
+    }
+    Ok(connection)
 }
 
 fn io_cause(error: &anyhow::Error) -> Option<&io::Error> {

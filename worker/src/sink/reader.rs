@@ -133,8 +133,16 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        self.cursors
-            .retain(|cursor| found.remove(&cursor.partition));
+        self.cursors.retain(|Cursor { partition, .. }| {
+            let is_listed = found.remove(partition);
+            if !is_listed {
+                tracing::warn!(
+                    "sink {} no longer reads {partition}: it was deleted, or the login lost its right to it",
+                    self.context.status.name
+                );
+            }
+            is_listed
+        });
         let start = match self.entry.start_offset {
             // Everything in a partition that appears now was written after the sink started.
             StartOffset::Latest if self.progress.has_started.load(Ordering::Relaxed) => {

@@ -1,18 +1,25 @@
 //! Finds the partitions of a sink, and the offset at which each starts.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use anyhow::Result;
 use rivven_broker_client::COMMITS_PER_FLUSH;
 
 use super::delivered::Delivered;
 use super::entry::{Entry, StartOffset};
-use crate::broker::{Broker, Partition};
+use crate::broker::{Broker, Partition, check_topic_name};
 use crate::status::Status;
 
 pub(crate) async fn partitions(broker: &mut Broker, entry: &Entry) -> Result<Vec<Partition>> {
     let mut partitions = Vec::new();
-    for topic in broker.topics().await? {
+    let mut topics = BTreeSet::from_iter(broker.topics().await?);
+    // The list lacks the topics that the login may not see. Asking for one by name shows the denial.
+    let named = entry
+        .topics
+        .iter()
+        .filter(|it| check_topic_name(it).is_ok());
+    topics.extend(named.cloned());
+    for topic in topics {
         if entry.reads(&topic) {
             let count = broker.partitions(&topic).await?.unwrap_or(0);
             partitions.extend((0..count).map(|index| Partition {

@@ -8,6 +8,7 @@ mod buckets;
 mod elasticsearch;
 mod generated;
 mod lake;
+mod login;
 mod losses;
 mod memory;
 mod mysql;

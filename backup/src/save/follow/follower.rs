@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use chrono::Utc;
+use rivven_broker_client::Denied;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -14,9 +15,9 @@ use crate::archive::Archive;
 use crate::archive::journal::{self, Change};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
+use crate::broker::access::Access;
 use crate::broker::live::{self, Live, LiveTopic, keeps_newest};
 use crate::broker::reader::Reader;
-use crate::broker::tls::Tls;
 use crate::broker::{Broker, Refused};
 use crate::failure;
 use crate::format::selection::Selection;
@@ -32,7 +33,7 @@ const GROUPS_PER_SECOND: u64 = 100;
 
 pub(crate) struct Settings {
     pub broker: String,
-    pub tls: Tls,
+    pub access: Access,
     pub url: String,
     pub choice: Selection,
     pub identity: Identity,
@@ -192,12 +193,17 @@ impl Follower {
 
     async fn connect(&mut self, archive: &Archive) -> Result<Broker> {
         self.is_compared = false;
-        let broker = Broker::connect_with(&self.settings.broker, &self.settings.tls).await?;
+        let mut broker = Broker::connect_with(&self.settings.broker, &self.settings.access)
+            .await?
+            .without_retries();
+        if let Some(warning) = live::hidden(&mut broker, &self.settings.choice).await? {
+            eprintln!("warning: {warning}");
+        }
         // A rebuild may have added to the journal while the broker was away.
         if self.has_journal_grown(archive).await? {
             self.load(archive).await?;
         }
-        Ok(broker.without_retries())
+        Ok(broker)
     }
 
     /// Says whether everything was read.
@@ -233,7 +239,7 @@ impl Follower {
             for number in 0..topic.bounds.len().try_into()? {
                 let read = self.read_partition(broker, (name, number), topic).await;
                 match read.with_context(|| format!("{name}/{number} is not saved")) {
-                    Err(error) if error.is::<Refused>() => {
+                    Err(error) if error.is::<Refused>() || error.is::<Denied>() => {
                         self.problems.push(failure::describe(&error));
                         is_complete = false;
                     }
@@ -293,9 +299,14 @@ impl Follower {
         Ok(())
     }
 
+    async fn live(&self, broker: &mut Broker) -> Result<Live> {
+        let known = self.saved.topics.keys().collect();
+        Live::read(broker, &self.settings.choice, known).await
+    }
+
     /// Reads the bounds, and begins a new epoch in the partitions whose records the broker has lost.
     async fn compare(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Live> {
-        let live = Live::read(broker, &self.settings.choice).await?;
+        let live = self.live(broker).await?;
         let has_shrunk = self.saved.partitions().any(|(of, history)| {
             // A deleted topic counts too: it is a loss if no other one with records is left.
             self.settings.choice.has(of.0) && live.bounds(of).unwrap_or_default().1 < history.next()
@@ -306,7 +317,7 @@ impl Follower {
         }
         // Another run may have dealt with it already.
         self.load(archive).await?;
-        let live = Live::read(broker, &self.settings.choice).await?;
+        let live = self.live(broker).await?;
         let losses = self.losses(broker, &live).await?;
         loss::check_cluster(
             archive,

@@ -11,7 +11,7 @@ use super::process::{Process, data_directory, output};
 
 pub(crate) struct Archive(TempDir);
 
-fn program() -> Command {
+pub(crate) fn program() -> Command {
     let path = Path::new(env!("CARGO_BIN_EXE_rivven-worker")).with_file_name("rivven-backup");
     assert!(
         path.exists(),

@@ -1,6 +1,7 @@
 //! Runs the sources and sinks of a configuration file. `docs/worker.md` is the manual.
 
 mod broker;
+mod column_type;
 mod config;
 mod connector;
 mod database;

@@ -9,7 +9,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::paths::Place;
-use super::schema::{Columns, Scalar, Schema, Type};
+use super::schema::{Columns, Schema};
+use crate::column_type::ColumnType;
 
 /// MySQL's limit, which is above PostgreSQL's. Each column costs memory while a file is written.
 const MAX_COLUMNS: usize = 4096;
@@ -117,7 +118,7 @@ impl<'a> Parser<'a> {
                 self.has_seen_untyped = true;
                 let names = rows.iter().flat_map(|(_, fields)| fields.keys());
                 let names: BTreeSet<_> = names.chain(&metadata.unchanged).collect();
-                let text = |name: &String| (name.clone(), Type::Single(Scalar::Text));
+                let text = |name: &String| (name.clone(), ColumnType::Text);
                 checked(
                     names.into_iter().map(text).collect(),
                     keyed,
@@ -168,7 +169,7 @@ fn checked(columns: Columns, keyed: bool, partial: bool) -> Option<Rc<Schema>> {
 
 /// Returns `None` if a field has no column in the schema, because its value would be lost.
 fn row(schema: &Schema, operation: &'static str, mut fields: Fields) -> Option<Row> {
-    let cell = |(name, _): &(String, Type)| match fields.remove(name) {
+    let cell = |(name, _): &(String, ColumnType)| match fields.remove(name) {
         None => Cell::Absent,
         Some(None) => Cell::Null,
         Some(Some(text)) => Cell::Text(text),

@@ -12,8 +12,9 @@ use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::{Type as Field, TypePtr};
 
 use super::change::{Cell, Change, Row};
-use super::schema::{Scalar, Schema, Type};
+use super::schema::Schema;
 use super::values::{self, Datum, MAX_INT64_PRECISION};
+use crate::column_type::ColumnType;
 use crate::sink::formats::Compression;
 
 const OWN_COLUMNS: &str = "message change {
@@ -63,13 +64,11 @@ pub(super) fn encode<'a>(
                 leaf.push(None);
                 continue;
             };
-            let pushed = match *kind {
-                Type::Single(scalar) => {
-                    values::single(scalar, text).map(|value| leaf.push(Some(value)))
-                }
-                Type::List(scalar) => {
+            let pushed = match kind {
+                ColumnType::List(scalar) => {
                     values::list(scalar, text).map(|list| leaf.push_list(list, ELEMENT))
                 }
+                scalar => values::single(scalar, text).map(|value| leaf.push(Some(value))),
             };
             if pushed.is_none() {
                 leaf.push(None);
@@ -125,9 +124,8 @@ pub(super) fn encode<'a>(
 fn message(schema: &Schema) -> Result<TypePtr> {
     let mut fields = Vec::new();
     for (name, (_, kind)) in schema.stored_names().iter().zip(&schema.columns) {
-        fields.push(match *kind {
-            Type::Single(scalar) => primitive(name, scalar)?,
-            Type::List(scalar) => {
+        fields.push(match kind {
+            ColumnType::List(scalar) => {
                 let list = Field::group_type_builder("list")
                     .with_repetition(Repetition::REPEATED)
                     .with_fields(vec![primitive("element", scalar)?]);
@@ -137,6 +135,7 @@ fn message(schema: &Schema) -> Result<TypePtr> {
                     .with_fields(vec![list.build()?.into()]);
                 field.build()?.into()
             }
+            scalar => primitive(name, scalar)?,
         });
     }
     fields.extend_from_slice(parse_message_type(OWN_COLUMNS)?.get_fields());
@@ -146,19 +145,19 @@ fn message(schema: &Schema) -> Result<TypePtr> {
         .into())
 }
 
-fn primitive(name: &str, scalar: Scalar) -> Result<TypePtr> {
+fn primitive(name: &str, scalar: &ColumnType) -> Result<TypePtr> {
     let plain = |physical| Field::primitive_type_builder(name, physical);
     let logical = |physical, logical| plain(physical).with_logical_type(Some(logical));
     let sixteen_bytes = |kind| logical(Physical::FIXED_LEN_BYTE_ARRAY, kind).with_length(16);
-    let field = match scalar {
-        Scalar::Boolean => plain(Physical::BOOLEAN),
-        Scalar::Int16 => logical(Physical::INT32, LogicalType::integer(16, true)),
-        Scalar::Int32 => plain(Physical::INT32),
-        Scalar::Int64 => plain(Physical::INT64),
-        Scalar::Uint64 => logical(Physical::INT64, LogicalType::integer(64, false)),
-        Scalar::Float32 => plain(Physical::FLOAT),
-        Scalar::Float64 => plain(Physical::DOUBLE),
-        Scalar::Decimal { precision, scale } => {
+    let field = match *scalar {
+        ColumnType::Boolean => plain(Physical::BOOLEAN),
+        ColumnType::Int16 => logical(Physical::INT32, LogicalType::integer(16, true)),
+        ColumnType::Int32 => plain(Physical::INT32),
+        ColumnType::Int64 => plain(Physical::INT64),
+        ColumnType::Uint64 => logical(Physical::INT64, LogicalType::integer(64, false)),
+        ColumnType::Float32 => plain(Physical::FLOAT),
+        ColumnType::Float64 => plain(Physical::DOUBLE),
+        ColumnType::Decimal { precision, scale } => {
             let kind = LogicalType::decimal(scale.into(), precision.into());
             let field = if precision <= MAX_INT64_PRECISION {
                 logical(Physical::INT64, kind)
@@ -169,16 +168,18 @@ fn primitive(name: &str, scalar: Scalar) -> Result<TypePtr> {
                 .with_precision(precision.into())
                 .with_scale(scale.into())
         }
-        Scalar::Date => logical(Physical::INT32, LogicalType::Date),
-        Scalar::Time => logical(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
-        Scalar::Timestamp | Scalar::Timestamptz => logical(
+        ColumnType::Date => logical(Physical::INT32, LogicalType::Date),
+        ColumnType::Time => logical(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
+        ColumnType::Timestamp | ColumnType::Timestamptz => logical(
             Physical::INT64,
-            LogicalType::timestamp(scalar == Scalar::Timestamptz, TimeUnit::MICROS),
+            LogicalType::timestamp(*scalar == ColumnType::Timestamptz, TimeUnit::MICROS),
         ),
-        Scalar::Bytes => plain(Physical::BYTE_ARRAY),
-        Scalar::Uuid => sixteen_bytes(LogicalType::Uuid),
-        Scalar::Json => logical(Physical::BYTE_ARRAY, LogicalType::Json),
-        Scalar::Text => logical(Physical::BYTE_ARRAY, LogicalType::String),
+        ColumnType::Bytes => plain(Physical::BYTE_ARRAY),
+        ColumnType::Uuid => sixteen_bytes(LogicalType::Uuid),
+        ColumnType::Json => logical(Physical::BYTE_ARRAY, LogicalType::Json),
+        ColumnType::Text | ColumnType::List(_) => {
+            logical(Physical::BYTE_ARRAY, LogicalType::String)
+        }
     };
     Ok(field.with_repetition(Repetition::OPTIONAL).build()?.into())
 }

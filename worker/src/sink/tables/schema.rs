@@ -4,100 +4,12 @@ use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::column_type::ColumnType;
+
 /// The names of the sink's own columns begin with this.
 pub(super) const RESERVED: &str = "_rivven_";
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scalar {
-    Boolean,
-    Int16,
-    Int32,
-    Int64,
-    Uint64,
-    Float32,
-    Float64,
-    Decimal { precision: u8, scale: u8 },
-    Date,
-    Time,
-    Timestamp,
-    Timestamptz,
-    Bytes,
-    Uuid,
-    Json,
-    Text,
-}
-
-const NAMES: [(Scalar, &str); 14] = [
-    (Scalar::Boolean, "boolean"),
-    (Scalar::Int16, "int16"),
-    (Scalar::Int32, "int32"),
-    (Scalar::Int64, "int64"),
-    (Scalar::Uint64, "uint64"),
-    (Scalar::Float32, "float32"),
-    (Scalar::Float64, "float64"),
-    (Scalar::Date, "date"),
-    (Scalar::Time, "time"),
-    (Scalar::Timestamp, "timestamp"),
-    (Scalar::Timestamptz, "timestamptz"),
-    (Scalar::Bytes, "bytes"),
-    (Scalar::Uuid, "uuid"),
-    (Scalar::Json, "json"),
-];
-
-impl Scalar {
-    fn parse(name: &str) -> Option<Self> {
-        if let Some((scalar, _)) = NAMES.iter().find(|(_, known)| *known == name) {
-            return Some(*scalar);
-        }
-        let (precision, scale) = name
-            .strip_prefix("decimal(")?
-            .strip_suffix(')')?
-            .split_once(',')?;
-        let (precision, scale) = (precision.parse().ok()?, scale.parse().ok()?);
-        ((1..=38).contains(&precision) && scale <= precision)
-            .then_some(Self::Decimal { precision, scale })
-    }
-
-    fn name(self) -> String {
-        if let Self::Decimal { precision, scale } = self {
-            return format!("decimal({precision},{scale})");
-        }
-        let known = NAMES.iter().find(|(scalar, _)| *scalar == self);
-        known.map_or("text", |(_, name)| name).to_owned()
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub(super) enum Type {
-    Single(Scalar),
-    List(Scalar),
-}
-
-/// An unknown type, as from a newer source, is text, which holds every value.
-impl From<String> for Type {
-    fn from(name: String) -> Self {
-        let scalar = |name| Scalar::parse(name).unwrap_or(Scalar::Text);
-        match name
-            .strip_prefix("list<")
-            .and_then(|rest| rest.strip_suffix('>'))
-        {
-            Some(element) => Self::List(scalar(element)),
-            None => Self::Single(scalar(&name)),
-        }
-    }
-}
-
-impl From<Type> for String {
-    fn from(kind: Type) -> Self {
-        match kind {
-            Type::Single(scalar) => scalar.name(),
-            Type::List(scalar) => format!("list<{}>", scalar.name()),
-        }
-    }
-}
-
-pub(super) type Columns = Vec<(String, Type)>;
+pub(super) type Columns = Vec<(String, ColumnType)>;
 
 /// A hash of this type's JSON names a folder in the bucket, so the JSON format must not change.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -46,7 +46,7 @@ impl View<'_> {
             self.by_values()
         };
         let values = self.each(|n, _| {
-            let kind = type_name(self.current.columns[n - 1].1);
+            let kind = type_name(&self.current.columns[n - 1].1);
             format!("value{n}::{kind} AS {}", identifier(&stored[n - 1]))
         });
         let texts = self.each(|n, name| format!("{{'key': {}, 'value': text{n}}}", literal(name)));
@@ -105,12 +105,12 @@ FROM {with_unfit};
     fn source(&self, id: &str, schema: &Schema) -> String {
         let stored = schema.stored_names();
         let columns = self.each(|n, name| {
-            let to = self.current.columns[n - 1].1;
+            let to = &self.current.columns[n - 1].1;
             let (value, text) = match schema.find(name) {
                 Some(index) => {
                     let column = format!("file.{}", identifier(&stored[index]));
                     let unfit = format!("_rivven_unfit[{}]", literal(name));
-                    convert(&column, &unfit, schema.columns[index].1, to)
+                    convert(&column, &unfit, &schema.columns[index].1, to)
                 }
                 None => (
                     format!("NULL::{}", type_name(to)),

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use chrono::NaiveDate;
 use serde_json::value::RawValue;
 
-use super::schema::Scalar;
+use crate::column_type::ColumnType;
 use crate::sink::readable::has_lone_surrogate;
 
 /// A decimal with more digits is stored in 16 bytes.
@@ -29,20 +29,20 @@ impl From<&str> for Datum {
     }
 }
 
-pub(super) fn single(scalar: Scalar, text: &str) -> Option<Datum> {
-    Some(match scalar {
-        Scalar::Boolean => Datum::Boolean(match text {
+pub(super) fn single(scalar: &ColumnType, text: &str) -> Option<Datum> {
+    Some(match *scalar {
+        ColumnType::Boolean => Datum::Boolean(match text {
             "t" | "true" | "1" => true,
             "f" | "false" | "0" => false,
             _ => return None,
         }),
-        Scalar::Int16 => Datum::Int32(text.parse::<i16>().ok()?.into()),
-        Scalar::Int32 => Datum::Int32(text.parse().ok()?),
-        Scalar::Int64 => Datum::Int64(text.parse().ok()?),
-        Scalar::Uint64 => Datum::Int64(text.parse::<u64>().ok()?.cast_signed()),
-        Scalar::Float32 => Datum::Float(float(text)?),
-        Scalar::Float64 => Datum::Double(float(text)?),
-        Scalar::Decimal { precision, scale } => {
+        ColumnType::Int16 => Datum::Int32(text.parse::<i16>().ok()?.into()),
+        ColumnType::Int32 => Datum::Int32(text.parse().ok()?),
+        ColumnType::Int64 => Datum::Int64(text.parse().ok()?),
+        ColumnType::Uint64 => Datum::Int64(text.parse::<u64>().ok()?.cast_signed()),
+        ColumnType::Float32 => Datum::Float(float(text)?),
+        ColumnType::Float64 => Datum::Double(float(text)?),
+        ColumnType::Decimal { precision, scale } => {
             let units = decimal(text, precision, scale)?;
             if precision <= MAX_INT64_PRECISION {
                 Datum::Int64(units.try_into().ok()?)
@@ -50,28 +50,28 @@ pub(super) fn single(scalar: Scalar, text: &str) -> Option<Datum> {
                 Datum::Bytes(units.to_be_bytes().into())
             }
         }
-        Scalar::Date => {
+        ColumnType::Date => {
             let (date, is_bc) = era(text);
             Datum::Int32(days(date, is_bc)?)
         }
-        Scalar::Time => Datum::Int64(micros_of_day(text)?),
-        Scalar::Timestamp => Datum::Int64(timestamp(text, "")?),
-        Scalar::Timestamptz => Datum::Int64(timestamp(text, "+00")?),
-        Scalar::Bytes => Datum::Bytes(hex(text.strip_prefix("\\x")?)?),
-        Scalar::Uuid => {
+        ColumnType::Time => Datum::Int64(micros_of_day(text)?),
+        ColumnType::Timestamp => Datum::Int64(timestamp(text, "")?),
+        ColumnType::Timestamptz => Datum::Int64(timestamp(text, "+00")?),
+        ColumnType::Bytes => Datum::Bytes(hex(text.strip_prefix("\\x")?)?),
+        ColumnType::Uuid => {
             let digits = text.strip_prefix("\\x").unwrap_or(text).replace('-', "");
             Datum::Bytes(hex(&digits).filter(|bytes| bytes.len() == 16)?)
         }
-        Scalar::Json => {
+        ColumnType::Json => {
             serde_json::from_str::<&RawValue>(text).ok()?;
             (!has_lone_surrogate(text)).then(|| text.into())?
         }
-        Scalar::Text => text.into(),
+        ColumnType::Text | ColumnType::List(_) => text.into(),
     })
 }
 
 /// Reads PostgreSQL's notation. A list has one dimension, and its first index is 1.
-pub(super) fn list(scalar: Scalar, text: &str) -> Option<Vec<Option<Datum>>> {
+pub(super) fn list(scalar: &ColumnType, text: &str) -> Option<Vec<Option<Datum>>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?;
     let mut elements = Vec::new();
     while !rest.is_empty() {

@@ -14,12 +14,15 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use tokio::sync::OnceCell;
 
-use super::error::{Action, Refusal, Remedies, no_response};
+use super::error::{Action, Refusal, no_response};
+use super::options::Options;
 use super::s3::Signer;
 
 /// Larger uploads get [`UPLOAD_TIMEOUT`] instead of 30 seconds, because they cannot be resumed.
 const LARGE_UPLOAD: usize = 1 << 20;
 const UPLOAD_TIMEOUT: Duration = Duration::from_mins(5);
+/// Up to this pause, repeating one request is better than failing the work that it is a part of.
+const SHORT_PAUSE: Duration = Duration::from_secs(5);
 const LARGEST_ERROR: usize = 1 << 20;
 
 /// Retries that leave time to repeat an upload that has timed out.
@@ -32,14 +35,14 @@ pub fn retries() -> RetryConfig {
 
 #[derive(Debug)]
 pub(super) struct Connector {
-    remedies: &'static Remedies,
+    options: Options,
     signer: Option<Arc<Signer>>,
 }
 
 impl Connector {
-    pub fn new(remedies: &'static Remedies, signer: Option<Signer>) -> Self {
+    pub fn new(options: Options, signer: Option<Signer>) -> Self {
         let signer = signer.map(Arc::new);
-        Self { remedies, signer }
+        Self { options, signer }
     }
 }
 
@@ -54,7 +57,7 @@ impl HttpConnector for Connector {
             ordinary: ReqwestConnector::default().connect(options)?,
             uploads: OnceCell::new(),
             upload_options,
-            remedies: self.remedies,
+            options: self.options,
             signer: self.signer.clone(),
         }))
     }
@@ -65,7 +68,7 @@ struct Client {
     ordinary: HttpClient,
     uploads: OnceCell<HttpClient>,
     upload_options: ClientOptions,
-    remedies: &'static Remedies,
+    options: Options,
     signer: Option<Arc<Signer>>,
 }
 
@@ -79,7 +82,16 @@ impl HttpService for Client {
             signer.use_region(region);
             outcome = self.send(request).await?;
         }
-        outcome.or_else(report)
+        let refusal = match outcome {
+            Ok(response) => return Ok(response),
+            Err(refusal) => refusal,
+        };
+        match refusal.pause {
+            Some(pause) if pause > SHORT_PAUSE => return Err(permanent(refusal)),
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => {}
+        }
+        report(refusal)
     }
 }
 
@@ -105,7 +117,7 @@ impl Client {
         let response = client
             .execute(request)
             .await
-            .map_err(|error| no_response(&error, action, &host, self.remedies))?;
+            .map_err(|error| no_response(&error, action, &host, self.options.remedies))?;
         if response.status().is_success() && !is_batch {
             return Ok(Ok(response));
         }
@@ -123,13 +135,14 @@ impl Client {
             Some(head.status)
         };
         Ok(match failure {
-            Some(status) => Err(Refusal::new(
-                action,
-                status,
-                &head.headers,
-                &text,
-                self.remedies,
-            )),
+            Some(status) => {
+                let mut refusal =
+                    Refusal::new(action, status, &head.headers, &text, self.options.remedies);
+                if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+                    refusal.pause = (self.options.read_pause)(&head.headers);
+                }
+                Err(refusal)
+            }
             None => Ok(HttpResponse::from_parts(head, body.into())),
         })
     }

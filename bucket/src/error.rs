@@ -1,6 +1,7 @@
 //! The errors of stores as one line: the cause, then the way out.
 
 use std::error::Error;
+use std::time::Duration;
 use std::{fmt, io, iter};
 
 use anyhow::anyhow;
@@ -66,6 +67,11 @@ pub fn find<E: Error + 'static>(error: &object_store::Error) -> Option<&E> {
 pub fn is_not_implemented(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotImplemented { .. })
         || find(error).is_some_and(Refusal::is_not_implemented)
+}
+
+/// The pause that the store has asked for, if the client has left it to the program.
+pub fn requested_pause(error: &object_store::Error) -> Option<Duration> {
+    find::<Refusal>(error)?.pause
 }
 
 /// Ends where a parser begins to quote its input.
@@ -138,6 +144,8 @@ pub(super) struct Refusal {
     pub code: String,
     /// The region of the bucket, if the request was for another one.
     pub region: Option<String>,
+    /// How long the store wants no further request.
+    pub pause: Option<Duration>,
     remedies: &'static Remedies,
 }
 
@@ -179,6 +187,7 @@ impl Refusal {
             action,
             status,
             code: code.to_owned(),
+            pause: None,
             region: region.filter(|_| is_elsewhere).map(str::to_owned),
             remedies,
         }

@@ -6,6 +6,7 @@
 
 mod client;
 mod error;
+mod options;
 mod s3;
 pub mod text;
 
@@ -16,13 +17,15 @@ use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleCon
 
 use self::client::Connector;
 pub use self::client::retries;
-pub use self::error::{Remedies, find, is_not_implemented, plain};
+pub use self::error::{Remedies, find, is_not_implemented, plain, requested_pause};
+pub use self::options::Options;
 use self::s3::{Signer, bucket_url};
 
 /// Builds a client for a bucket of S3, or of a compatible store.
-pub fn s3(builder: AmazonS3Builder, bucket: &str, remedies: &'static Remedies) -> Result<AmazonS3> {
+pub fn s3(builder: AmazonS3Builder, bucket: &str, options: impl Into<Options>) -> Result<AmazonS3> {
     use AmazonS3ConfigKey::{Endpoint, Region, S3Endpoint, S3Express, VirtualHostedStyleRequest};
 
+    let options = options.into();
     let get = |key| builder.get_config_value(&key);
     let is_true = |key| get(key).is_some_and(|value| text::is_true(&value));
     let (is_express, is_virtual) = (is_true(S3Express), is_true(VirtualHostedStyleRequest));
@@ -30,7 +33,7 @@ pub fn s3(builder: AmazonS3Builder, bucket: &str, remedies: &'static Remedies) -
     let endpoint = get(S3Endpoint).or_else(|| get(Endpoint));
     let mut builder = builder
         .with_bucket_name(bucket)
-        .with_http_connector(Connector::new(remedies, None));
+        .with_http_connector(Connector::new(options, None));
     if let Some(endpoint) = endpoint.as_deref().filter(|_| is_virtual) {
         builder = builder.with_config(S3Endpoint, bucket_url(endpoint, bucket));
     }
@@ -44,33 +47,33 @@ pub fn s3(builder: AmazonS3Builder, bucket: &str, remedies: &'static Remedies) -
     let signer = Signer::new(credentials.clone(), &region, endpoint.is_some());
     builder
         .with_credentials(credentials.clone())
-        .with_http_connector(Connector::new(remedies, Some(signer)))
+        .with_http_connector(Connector::new(options, Some(signer)))
         .build()
 }
 
 /// Builds a client for Google Cloud Storage.
 pub fn google(
     mut builder: GoogleCloudStorageBuilder,
-    remedies: &'static Remedies,
+    options: impl Into<Options>,
 ) -> Result<GoogleCloudStorage> {
     if let Some(url) = builder.get_config_value(&GoogleConfigKey::BaseUrl) {
         builder = builder.with_base_url(url.trim_end_matches('/'));
     }
     builder
-        .with_http_connector(Connector::new(remedies, None))
+        .with_http_connector(Connector::new(options.into(), None))
         .build()
 }
 
 /// Builds a client for Azure Blob Storage.
 pub fn azure(
     mut builder: MicrosoftAzureBuilder,
-    remedies: &'static Remedies,
+    options: impl Into<Options>,
 ) -> Result<MicrosoftAzure> {
     // A slash after the account's name would give an empty segment in each path.
     if let Some(url) = builder.get_config_value(&AzureConfigKey::Endpoint) {
         builder = builder.with_endpoint(url.trim_end_matches('/').to_owned());
     }
     builder
-        .with_http_connector(Connector::new(remedies, None))
+        .with_http_connector(Connector::new(options.into(), None))
         .build()
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use reqwest::header::{DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Client, RequestBuilder, Response, Url};
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
 use crate::retry::RetryAfter;
@@ -90,16 +90,24 @@ pub(crate) async fn send(request: RequestBuilder) -> Result<Response> {
         .context("the HTTP server is unavailable; check the URL and the server")
 }
 
+/// Status 500, which servers use both for their own faults and for content that they cannot handle.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct InternalError(pub(crate) String);
+
 /// The error for an unwanted status. It carries the response's `Retry-After`.
 pub(crate) fn failure(response: &Response, server: &str, remedy: &str) -> anyhow::Error {
     let message = format!("{server} answered {}: {remedy}", response.status());
     match retry_after(response.headers()) {
         Some(pause) => anyhow::Error::new(RetryAfter(pause)).context(message),
+        None if response.status() == StatusCode::INTERNAL_SERVER_ERROR => {
+            InternalError(message).into()
+        }
         None => anyhow!(message),
     }
 }
 
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let header = |name| headers.get(name)?.to_str().ok();
     let text = header(RETRY_AFTER)?.trim();
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {

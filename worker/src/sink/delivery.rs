@@ -1,11 +1,13 @@
 //! Tracks the progress of a batch's delivery across failed requests, so that a retry neither repeats a
 //! record nor restarts the search for a rejected one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rivven_protocol::MessageData;
+
+use crate::http::InternalError;
 
 #[derive(Default)]
 pub(crate) struct Delivery(Mutex<State>);
@@ -16,6 +18,10 @@ struct State {
     settled: HashMap<u64, Option<String>>,
     /// The maximum number of records per request, set after a request was refused.
     limit: Option<usize>,
+    /// The first record that may have caused the failure of the last write.
+    suspect: Option<MessageData>,
+    /// The paths of the objects that are stored.
+    objects: HashSet<String>,
 }
 
 impl Delivery {
@@ -52,6 +58,30 @@ impl Delivery {
         }
     }
 
+    /// Handles a failed request. If a record may be the cause, halves the next request, or notes the
+    /// record if there was only one.
+    pub(crate) fn fail(&self, records: &[&MessageData], error: &anyhow::Error) {
+        match records {
+            _ if !error.is::<InternalError>() => {}
+            [record] => {
+                self.lock().suspect.get_or_insert_with(|| (*record).clone());
+            }
+            _ => self.narrow(records, error),
+        }
+    }
+
+    pub(crate) fn take_suspect(&self) -> Option<MessageData> {
+        self.lock().suspect.take()
+    }
+
+    pub(crate) fn add_object(&self, path: String) {
+        self.lock().objects.insert(path);
+    }
+
+    pub(crate) fn has_object(&self, path: &str) -> bool {
+        self.lock().objects.contains(path)
+    }
+
     /// Doubles the size of the next request, after one was accepted.
     pub(crate) fn widen(&self) {
         if let Some(limit) = &mut self.lock().limit {
@@ -59,9 +89,10 @@ impl Delivery {
         }
     }
 
-    /// How many records are accepted or rejected.
+    /// How many records are accepted or rejected, or how many objects are stored.
     pub(crate) fn settled(&self) -> usize {
-        self.lock().settled.len()
+        let state = self.lock();
+        state.settled.len() + state.objects.len()
     }
 
     /// Why a record was rejected, if it was.

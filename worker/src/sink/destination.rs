@@ -75,6 +75,17 @@ pub(crate) trait Destination: Send + Sync {
     /// in order. After an error, it is called again with the same batch.
     async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>>;
 
+    /// Whether the destination handles another request, like the one with which `suspect` fails.
+    /// `previous` is the record before the batch. No later record may be sent, because of the order.
+    async fn probe(
+        &self,
+        _batch: &Batch,
+        _suspect: &MessageData,
+        _previous: Option<&MessageData>,
+    ) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Warnings about settings that are valid but probably do not do what the user expects.
     fn warnings(&self) -> Vec<String> {
         Vec::new()

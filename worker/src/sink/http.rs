@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
-use reqwest::{Client, Method, Url};
+use reqwest::{Client, Method, Response, Url};
 use rivven_protocol::MessageData;
 use serde::Deserialize;
+use tokio::sync::Mutex;
 
 use super::destination::{Batch, Batching, Destination, Rejection};
 use super::envelope;
@@ -33,6 +34,13 @@ pub(crate) struct Config {
     batch_timeout_ms: u64,
     #[serde(default = "yes")]
     include_metadata: bool,
+    #[serde(default = "bad_record_statuses")]
+    reject_statuses: Vec<u16>,
+}
+
+/// Only these statuses always mean a bad record. An expired token must not cause dead letters.
+fn bad_record_statuses() -> Vec<u16> {
+    vec![400, 413, 422]
 }
 
 pub(crate) struct Webhook {
@@ -40,6 +48,8 @@ pub(crate) struct Webhook {
     method: Method,
     url: Url,
     config: Config,
+    /// The topic and the last record that the receiver has accepted.
+    last_accepted: Mutex<Option<(String, MessageData)>>,
 }
 
 impl Webhook {
@@ -54,6 +64,13 @@ impl Webhook {
             !config.url.contains('{'),
             "placeholders in url are unsupported: use one sink for each URL"
         );
+        ensure!(
+            config
+                .reject_statuses
+                .iter()
+                .all(|status| (400..600).contains(status)),
+            "reject_statuses is invalid: list statuses from 400 to 599"
+        );
         let client = http::client(
             &config.headers,
             config.auth.as_ref(),
@@ -65,7 +82,13 @@ impl Webhook {
             method,
             url: http::url(&config.url)?,
             config,
+            last_accepted: Mutex::default(),
         })
+    }
+
+    async fn send(&self, topic: &str, records: &[&MessageData]) -> Result<Response> {
+        let request = self.client.request(self.method.clone(), self.url.clone());
+        http::send(request.body(self.body(topic, records)?)).await
     }
 
     fn body(&self, topic: &str, records: &[&MessageData]) -> Result<Vec<u8>> {
@@ -93,30 +116,50 @@ impl Destination for Webhook {
 
     async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
         while let Some(records) = batch.next_request() {
-            let body = self.body(&batch.partition.topic, &records)?;
-            let request = self.client.request(self.method.clone(), self.url.clone());
-            let response = http::send(request.body(body)).await?;
+            let topic = &batch.partition.topic;
+            let response = self.send(topic, &records).await?;
             let status = response.status();
             let failure = http::failure(
                 &response,
                 "the receiver",
-                "check url, auth and the receiver",
+                "check url, auth and the receiver; if this status means a bad record, add it to reject_statuses",
             );
             // Read only so that the connection can be reused.
             let _ = http::body(response, 64 << 10).await;
             match status.as_u16() {
                 200..300 => {
+                    *self.last_accepted.lock().await =
+                        records.last().map(|last| (topic.clone(), (*last).clone()));
                     batch.delivery.widen();
                     for record in records {
                         batch.delivery.accept(record);
                     }
                 }
-                // Only these statuses mean a bad record. An expired token must not cause dead letters.
-                400 | 413 | 422 => batch.delivery.narrow(&records, &status),
-                _ => return Err(failure),
+                code if self.config.reject_statuses.contains(&code) => {
+                    batch.delivery.narrow(&records, &status);
+                }
+                _ => {
+                    batch.delivery.fail(&records, &failure);
+                    return Err(failure);
+                }
             }
         }
         Ok(batch.rejections())
+    }
+
+    /// Repeats the last delivered record, which a receiver must expect after any restart.
+    async fn probe(
+        &self,
+        batch: &Batch,
+        _suspect: &MessageData,
+        previous: Option<&MessageData>,
+    ) -> Result<bool> {
+        let response = match (&*self.last_accepted.lock().await, previous) {
+            (Some((topic, record)), _) => self.send(topic, &[record]).await?,
+            (None, Some(record)) => self.send(&batch.partition.topic, &[record]).await?,
+            (None, None) => return Ok(false),
+        };
+        Ok(response.status().is_success())
     }
 
     fn warnings(&self) -> Vec<String> {

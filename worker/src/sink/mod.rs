@@ -20,6 +20,7 @@ mod stdout;
 mod stores;
 mod subscription;
 mod tables;
+mod trial;
 
 use std::sync::Arc;
 

@@ -12,10 +12,11 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
+use super::delivery::Delivery;
 use super::destination::{Batch, Batching, Destination, Rejection};
 use super::formats::{Compression, Format};
 use super::names::{self, Partitioning};
-use super::stores::{Azure, Gcs, Provider, S3};
+use super::stores::{self, Azure, Gcs, Provider, S3};
 use super::tables::{self, Addition, Views};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
@@ -191,17 +192,22 @@ impl Objects {
         })
     }
 
-    async fn upload(&self, object: Object) -> Result<()> {
+    async fn upload(&self, object: Object, delivery: &Delivery) -> Result<()> {
+        // A store that limits the rate might never take all objects of a batch in one attempt.
+        if delivery.has_object(object.path.as_ref()) {
+            return Ok(());
+        }
         self.store
             .put(&object.path, object.content.into())
             .await
-            .map_err(rivven_bucket::plain)
+            .map_err(stores::explain)
             .context("cannot upload; check the bucket, the endpoint and the credentials")?;
         // Update the view after the upload, because a view fails if one of its folders is empty.
-        match object.addition {
-            Some(addition) => self.views.add(&*self.store, addition).await,
-            None => Ok(()),
+        if let Some(addition) = object.addition {
+            self.views.add(&*self.store, addition).await?;
         }
+        delivery.add_object(object.path.into());
+        Ok(())
     }
 }
 
@@ -217,10 +223,13 @@ impl Destination for Objects {
 
     async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
         let (encoder, (sender, mut receiver)) = (self.encoder.clone(), mpsc::channel(1));
-        let encoding = tokio::task::spawn_blocking(move || encoder.encode(&batch, &sender));
+        let records = batch.clone();
+        let encoding = tokio::task::spawn_blocking(move || encoder.encode(&records, &sender));
         stream::poll_fn(move |context| receiver.poll_recv(context))
             .map(Ok)
-            .try_for_each_concurrent(CONCURRENT_UPLOADS_OF_A_BATCH, |object| self.upload(object))
+            .try_for_each_concurrent(CONCURRENT_UPLOADS_OF_A_BATCH, |object| {
+                self.upload(object, &batch.delivery)
+            })
             .await?;
         encoding.await??;
         Ok(Vec::new())

@@ -15,6 +15,7 @@ use super::destination::{Batch, Destination, Rejection};
 use super::entry::Entry;
 use super::reader::{Progress, Reader};
 use super::subscription;
+use super::trial::Trial;
 use crate::broker::Broker;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
 use crate::error::Permanent;
@@ -125,7 +126,7 @@ impl Sink {
             let mut result = Ok(());
             // Writes come in the order of reading, so no commit passes a batch in flight.
             while let Some(mut write) = writes.recv().await {
-                let Some(rejections) = self.complete(context, &mut write).await? else {
+                let Some(rejections) = self.complete(context, broker, &mut write).await? else {
                     // Frees the slots for which the reader may wait.
                     drop(writes);
                     break;
@@ -169,25 +170,45 @@ impl Sink {
     async fn complete(
         &self,
         context: &Context,
+        broker: &Mutex<Broker>,
         write: &mut Write<'_>,
     ) -> Result<Option<Vec<Rejection>>> {
         let (mut backoff, mut settled) = (Backoff::default(), 0);
+        let (batch, mut trial) = (&write.batch, Trial::default());
         let mut result = (&mut write.rejections).await;
         loop {
-            let error = match result {
+            let mut error = match result {
                 Err(error) if !error.is::<Permanent>() => error,
                 result => return result.map(Some),
             };
+            if let Some(record) = batch.delivery.take_suspect() {
+                let mut problem = format!(
+                    "offset {} of {} is not delivered",
+                    record.offset, batch.partition
+                );
+                // Without dead letters, a rejection would only stop the retries.
+                if self.entry.dead_letter_topic.is_none() {
+                    problem += " (if only this record fails, set a dead-letter topic)";
+                } else if trial
+                    .blames(&*self.destination, broker, batch, &record)
+                    .await
+                {
+                    batch
+                        .delivery
+                        .reject(&record, &"it got status 500 while other requests succeeded");
+                }
+                error = error.context(problem);
+            }
             context.status.error(&error);
             context.status.set(State::Unhealthy);
-            if std::mem::replace(&mut settled, write.batch.delivery.settled()) < settled {
+            if std::mem::replace(&mut settled, batch.delivery.settled()) < settled {
                 backoff.reset();
             }
             let pause = backoff.after(&error, &context.config.settings.retry);
             if !context.pause_to_retry(pause).await {
                 return Ok(None);
             }
-            result = self.destination.write(write.batch.clone()).await;
+            result = self.destination.write(batch.clone()).await;
         }
     }
 

@@ -10,10 +10,14 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
-use rivven_bucket::Remedies;
 use rivven_bucket::text::{is_invisible, is_name, is_url, trim};
+use rivven_bucket::{Options, Remedies};
 use serde::Deserialize;
 
+use crate::http;
+use crate::retry::RetryAfter;
+
+const OPTIONS: Options = Options::with_pauses(&REMEDIES, http::retry_after);
 const REMEDIES: Remedies = Remedies {
     unknown_ca: "put the certificate of its CA into ca_cert",
     plain_http: "use https://, or write the http:// URL into the sink's endpoint",
@@ -76,7 +80,7 @@ impl S3 {
             .with_virtual_hosted_style_request(self.force_path_style == Some(false))
             .with_client_options(options(endpoint, ca)?)
             .with_retry(retry());
-        let store = rivven_bucket::s3(builder, bucket, &REMEDIES);
+        let store = rivven_bucket::s3(builder, bucket, OPTIONS);
         Ok(Box::new(store.context(
             "cannot create the client; check the s3 settings",
         )?))
@@ -119,7 +123,7 @@ impl Gcs {
             .with_bucket_name(bucket)
             .with_client_options(options(endpoint, ca)?)
             .with_retry(retry());
-        let store = rivven_bucket::google(builder, &REMEDIES);
+        let store = rivven_bucket::google(builder, OPTIONS);
         // The cause is dropped because it can quote the key.
         Ok(Box::new(store.ok().context(
             "the gcs login is invalid: give the JSON key file of a service account",
@@ -160,10 +164,20 @@ impl Azure {
             .with_container_name(container)
             .with_client_options(options(endpoint, ca)?)
             .with_retry(retry());
-        let store = rivven_bucket::azure(builder, &REMEDIES);
+        let store = rivven_bucket::azure(builder, OPTIONS);
         Ok(Box::new(store.context(
             "cannot create the client; check the azure settings",
         )?))
+    }
+}
+
+/// Gives the error of a store its cause and remedy, and the pause that the store has asked for.
+pub(crate) fn explain(error: object_store::Error) -> anyhow::Error {
+    let pause = rivven_bucket::requested_pause(&error);
+    let error = rivven_bucket::plain(error);
+    match pause {
+        Some(pause) => anyhow::Error::new(RetryAfter(pause)).context(error),
+        None => error,
     }
 }
 

@@ -7,6 +7,7 @@ mod benchmark;
 mod buckets;
 mod elasticsearch;
 mod generated;
+mod internal_errors;
 mod lake;
 mod login;
 mod losses;

@@ -138,6 +138,12 @@ async fn retry_after_is_obeyed_up_to_a_limit() {
         "search": sink("elasticsearch", "search", "t", &json!({ "urls": [url], "index": "t" })),
         "patient": sink("http", "patient", "t", &json!({ "url": patient })),
     });
+    let s3 = json!({ "endpoint": url, "access_key_id": "id", "secret_access_key": "key" });
+    let azure = json!({ "endpoint": url, "account": "shop", "sas_token": "sig=1" });
+    for (name, settings) in [("s3", s3), ("azure", azure)] {
+        let config = json!({ "bucket": "lake", "batch_size": 1, name: settings });
+        sinks[name] = sink(name, name, "t", &config);
+    }
     for (number, (value, _)) in cases.iter().enumerate() {
         let (name, url) = (format!("case-{number}"), throttling(value).await);
         sinks[&name] = sink("http", &name, "t", &json!({ "url": url }));
@@ -148,7 +154,7 @@ async fn retry_after_is_obeyed_up_to_a_limit() {
         let pause = pauses(&worker, &format!("case-{number}"), 1).await[0];
         assert!(range.contains(&pause), "{value}: {pause}");
     }
-    for name in ["in", "search"] {
+    for name in ["in", "search", "s3", "azure"] {
         assert!(pauses(&worker, name, 1).await[0] >= 200_000);
         worker
             .assert_error(name, "unhealthy", "a pause of 200 s")
@@ -190,4 +196,25 @@ async fn retrying_a_split_batch_does_not_repeat_delivered_records() {
     broker.drained("g", "t").await;
     assert_eq!(*received.lock().unwrap(), (0..30).collect::<Vec<_>>());
     assert_eq!(broker.records("dead").await.len(), 2);
+}
+
+#[tokio::test]
+async fn an_object_sink_waits_for_a_short_retry_after_without_an_error() {
+    let broker = Broker::start().await;
+    broker.publish("t", 0, ["1"]).await;
+    let mut first = None;
+    let url = serve(move |_| {
+        let is_early = first.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(1);
+        let response = hyper::Response::builder().status(if is_early { 503 } else { 200 });
+        let response = response.header("retry-after", 1).header("etag", "1");
+        response.body(String::new()).unwrap()
+    })
+    .await;
+    let s3 = json!({ "endpoint": url, "access_key_id": "id", "secret_access_key": "key" });
+    let config = json!({ "bucket": "lake", "batch_size": 1, "s3": s3 });
+    let worker = Worker::sink(&broker, &sink("s3", "g", "t", &config));
+    let report = worker
+        .reports("out", |it| it["events_processed"] == 1)
+        .await;
+    assert_eq!(report["errors_count"], 0);
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Request};
+use crate::http::InternalError;
 
 /// A document that tests an index. It is not JSON, so no index stores it and no record equals it.
 const PROBE: &str = "{rivven_probe}";
@@ -85,9 +86,12 @@ impl Item {
 
     fn failure(&self, index: &str, reason: &str) -> Outcome {
         let (status, kind) = (self.status, self.kind());
-        Outcome::Failed(anyhow!(
-            "Elasticsearch answered {status} ({kind}{reason}): check the index {index}"
-        ))
+        let message =
+            format!("Elasticsearch answered {status} ({kind}{reason}): check the index {index}");
+        Outcome::Failed(match status {
+            500 => InternalError(message).into(),
+            _ => anyhow!(message),
+        })
     }
 
     /// The outcome of this item, given that the index is known to accept documents.
@@ -219,6 +223,26 @@ async fn examine(cluster: &Cluster, operation: &Operation, index_works: bool) ->
         None if !item.kind().ends_with("parsing_exception") => item.failure(index, ""),
         _ => item.outcome(index),
     })
+}
+
+/// Whether an empty document gets through the pipeline and to the shard of this ID, or is refused as
+/// invalid. It is never stored, because it demands a version that no document has.
+pub(super) async fn handles_empty_document(
+    cluster: &Cluster,
+    index: String,
+    id: String,
+) -> Result<bool> {
+    const NEVER: u64 = 1 << 62;
+    let probe = Operation {
+        action: "index",
+        version: Some(Version {
+            seq_no: NEVER,
+            primary_term: NEVER,
+        }),
+        ..Operation::create(index, id, "{}".into())
+    };
+    let item = send_one(cluster, &probe).await?;
+    Ok(item.is_some_and(|item| matches!(item.status, 400 | 409)))
 }
 
 /// Returns `None` if the request was refused as a whole.

@@ -40,13 +40,15 @@ impl Log {
         let mut failure = None;
         while !writes.0.is_empty() {
             let (records, operations) = std::mem::take(&mut writes);
-            let outcomes = match bulk::write(cluster, &operations).await? {
-                Ok(outcomes) => outcomes,
-                Err(status) => {
-                    batch.delivery.narrow(&records, &status);
-                    break;
-                }
-            };
+            let written = bulk::write(cluster, &operations).await;
+            let outcomes =
+                match written.inspect_err(|error| batch.delivery.fail(&records, error))? {
+                    Ok(outcomes) => outcomes,
+                    Err(status) => {
+                        batch.delivery.narrow(&records, &status);
+                        break;
+                    }
+                };
             batch.delivery.widen();
             for ((record, mut operation), outcome) in
                 records.into_iter().zip(operations).zip(outcomes)
@@ -68,7 +70,10 @@ impl Log {
                         data_streams.insert(operation.index);
                     }
                     Outcome::Rejected { kind, .. } => batch.delivery.reject(record, &kind),
-                    Outcome::Failed(error) => failure = failure.or(Some(error)),
+                    Outcome::Failed(error) => {
+                        batch.delivery.fail(&[record], &error);
+                        failure = failure.or(Some(error));
+                    }
                 }
             }
         }
@@ -77,7 +82,7 @@ impl Log {
 }
 
 /// Builds the operation that stores a record. Fails only if the record is invalid.
-fn create(
+pub(super) fn create(
     template: &Template,
     batch: &Batch,
     record: &MessageData,

@@ -10,13 +10,16 @@ mod state;
 mod table;
 mod truncate;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
+use rivven_protocol::MessageData;
 use serde::Deserialize;
 
+use self::change::{Change, Effect};
 use self::cluster::Cluster;
 use self::index::Template;
 use self::log::Log;
@@ -131,6 +134,30 @@ impl Destination for Elasticsearch {
             }
         }
         Ok(batch.rejections())
+    }
+
+    async fn probe(
+        &self,
+        batch: &Batch,
+        suspect: &MessageData,
+        _previous: Option<&MessageData>,
+    ) -> Result<bool> {
+        let (index, id) = match self.writer {
+            Writer::Log(_) => {
+                let operation = log::create(&self.index, batch, suspect, &HashSet::new())?;
+                (operation.index, operation.id)
+            }
+            Writer::Tables(_) => {
+                let topic = &batch.partition.topic;
+                let change = Change::new(topic, suspect, self.index.name(topic, suspect)?)?;
+                // A delete has no content that could be at fault.
+                if !matches!(change.effect, Effect::Upsert(_)) {
+                    return Ok(false);
+                }
+                state::row(&change)
+            }
+        };
+        bulk::handles_empty_document(&self.cluster, index, id).await
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -79,10 +79,11 @@ impl Tables {
             });
             operations.extend(own);
         }
-        match bulk::write(cluster, &operations).await? {
+        let sent: Vec<_> = steps.iter().map(|step| step.record).collect();
+        let written = bulk::write(cluster, &operations).await;
+        match written.inspect_err(|error| delivery.fail(&sent, error))? {
             Ok(outcomes) => settle(batch, steps, outcomes)?,
             Err(status) => {
-                let sent: Vec<_> = steps.iter().map(|step| step.record).collect();
                 delivery.narrow(&sent, &status);
                 return Ok(());
             }
@@ -142,7 +143,10 @@ fn settle(batch: &Batch, steps: Vec<Step>, outcomes: Vec<Outcome>) -> Result<()>
             // The next request reads the document again.
             Some(Outcome::Conflict { .. }) => {}
             Some(Outcome::Rejected { kind, .. }) => batch.delivery.reject(step.record, &kind),
-            Some(Outcome::Failed(error)) => failure = failure.or(Some(error)),
+            Some(Outcome::Failed(error)) => {
+                batch.delivery.fail(&[step.record], &error);
+                failure = failure.or(Some(error));
+            }
         }
     }
     failure.map_or(Ok(()), Err)

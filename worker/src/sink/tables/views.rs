@@ -2,6 +2,7 @@
 //! so crashes, repeated records and the order of partitions do not change the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::convert::identity;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use tokio::sync::Mutex;
 use super::paths::{self, Newest, SCHEMA_PREFIX};
 use super::schema::Schema;
 use super::sql::{self, View};
+use crate::sink::stores;
 
 /// The size of the cache. An evicted table costs a few requests at its next change.
 const MAX_REMEMBERED_TABLES: usize = 4096;
@@ -74,7 +76,8 @@ impl Views {
         }
         // Invalidate the cache first, because a failed or cancelled write may still take effect.
         tables.remove(&addition.folder);
-        let known = self.write(store, &addition).await.with_context(|| {
+        let written = self.write(store, &addition).await;
+        let known = written.map_err(|error| error.downcast().map_or_else(identity, stores::explain)).with_context(|| {
             format!(
                 "cannot update the view in {}; check that the credentials can list, read and write there",
                 addition.folder

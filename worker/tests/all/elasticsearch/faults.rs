@@ -1,5 +1,6 @@
 //! Faults of records and of indices, with one document for each record.
 
+use rivven_protocol::{BatchRecord, Request};
 use serde_json::{Value, json};
 
 use super::Servers;
@@ -12,6 +13,7 @@ pub(super) async fn all(servers: &Servers) {
     a_data_stream_is_written(servers).await;
     a_faulty_index_is_waited_for(servers).await;
     a_pipeline_rejects_only_what_it_fails_on(servers).await;
+    status_500_rejects_a_record_only_if_the_index_works(servers).await;
     placeholders_name_the_index(servers).await;
 }
 
@@ -124,6 +126,55 @@ async fn a_pipeline_rejects_only_what_it_fails_on(servers: &Servers) {
     servers.deliver(&servers.sink("piped", "piped")).await;
     assert_eq!(servers.dead("piped").await, [0, 2]);
     assert_eq!(servers.documents("piped").await.len(), 2);
+}
+
+async fn status_500_rejects_a_record_only_if_the_index_works(servers: &Servers) {
+    // Calling a pipeline that does not exist gives this status.
+    for (name, condition) in [("fragile", "ctx.crash == true"), ("broken", "true")] {
+        let call = json!({ "pipeline": { "name": "absent", "if": condition } });
+        servers
+            .put(
+                &format!("_ingest/pipeline/{name}"),
+                json!({ "processors": [call] }),
+            )
+            .await;
+    }
+    for (pipeline, id) in [
+        ("fragile", "offset"),
+        ("fragile", "key"),
+        ("broken", "offset"),
+    ] {
+        let name = &format!("{pipeline}-{id}");
+        servers
+            .put(
+                name,
+                json!({ "settings": { "default_pipeline": pipeline } }),
+            )
+            .await;
+        let record = |n: u32| BatchRecord {
+            key: Some(n.to_string().into()),
+            value: json!({ "n": n, "crash": n != 1 }).to_string().into(),
+        };
+        let publish = Request::PublishBatch {
+            topic: name.clone(),
+            partition: Some(0),
+            records: (0..3).map(record).collect(),
+            leader_epoch: None,
+        };
+        servers.broker.request(publish).await;
+        let mut sink = servers.sink(name, name);
+        sink["config"]["document_id"] = json!(id);
+        let worker = Worker::impatient_sink(&servers.broker, &sink);
+        worker.process.logs("answered 500").await;
+        if pipeline == "broken" {
+            worker.keeps_failing().await;
+            assert_eq!(servers.dead(name).await, [0; 0]);
+        } else {
+            servers.broker.drained(name, name).await;
+            assert_eq!(servers.dead(name).await, [0, 2]);
+            assert_eq!(servers.documents(name).await.len(), 1);
+        }
+    }
 }
 
 async fn placeholders_name_the_index(servers: &Servers) {

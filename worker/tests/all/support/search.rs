@@ -28,8 +28,8 @@ struct Cluster {
     version: u64,
 }
 
-/// Starts the server and returns its URL. Indices that begin with `logs-` are data streams, and every
-/// pipeline fails on a document without the field `n`.
+/// Starts the server and returns its URL. Indices that begin with `logs-` are data streams, and the
+/// pipelines do what the tests define under their names.
 pub(crate) async fn start() -> String {
     let mut cluster = Cluster::default();
     serve(move |request| {
@@ -141,6 +141,9 @@ impl Cluster {
             Some(pipeline) if !self.pipelines.contains(pipeline) => {
                 illegal("the pipeline does not exist")
             }
+            Some("broken") => Some(error(500, "illegal_state_exception", "no pipeline")),
+            Some("fragile") => (source["crash"] == true)
+                .then(|| error(500, "illegal_state_exception", "no pipeline")),
             Some(_) if is_malformed => Some(error(400, "parse_exception", "duplicate field")),
             Some(_) if source.is_null() => Some(error(400, "parse_exception", "not JSON")),
             Some(_) if source["n"].is_null() => illegal("no field n"),

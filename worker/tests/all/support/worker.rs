@@ -43,6 +43,21 @@ impl Worker {
         Self::start(broker, json!({ "sinks": { "out": sink } }))
     }
 
+    /// A sink that gets through many retries quickly.
+    pub(crate) fn impatient_sink(broker: &Broker, sink: &Value) -> Self {
+        let settings = json!({ "retry": { "max_backoff_ms": 10 } });
+        Self::start(
+            broker,
+            json!({ "settings": settings, "sinks": { "out": sink } }),
+        )
+    }
+
+    /// Waits until the sink has failed more often than it takes to reject three records for status 500.
+    pub(crate) async fn keeps_failing(&self) {
+        self.reports("out", |it| it["errors_count"].as_u64() > Some(40))
+            .await;
+    }
+
     pub(crate) fn start(broker: &Broker, mut config: Value) -> Self {
         let (health, metrics) = (address(), address());
         let listener =
@@ -53,9 +68,10 @@ impl Worker {
             config["broker"] =
                 json!({ "bootstrap_servers": [broker.address], "max_connections": 24 });
         }
+        let max_backoff_ms = config["settings"]["retry"]["max_backoff_ms"].as_u64();
         config["settings"] = json!({
             "topic": { "auto_create": true, "default_partitions": 1, "default_replication_factor": 1 },
-            "retry": { "max_retries": 10, "initial_backoff_ms": 100, "max_backoff_ms": 500 },
+            "retry": { "max_retries": 10, "initial_backoff_ms": 100, "max_backoff_ms": max_backoff_ms.unwrap_or(500) },
             "health": listener(health),
             "metrics": listener(metrics),
         });

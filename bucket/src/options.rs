@@ -1,0 +1,36 @@
+//! What a program decides about its client.
+
+use std::time::Duration;
+
+use http::HeaderMap;
+
+use crate::error::Remedies;
+
+/// The options of a client. [`Remedies`] alone give the defaults.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    pub(crate) remedies: &'static Remedies,
+    pub(crate) read_pause: fn(&HeaderMap) -> Option<Duration>,
+}
+
+impl From<&'static Remedies> for Options {
+    fn from(remedies: &'static Remedies) -> Self {
+        Self::with_pauses(remedies, |_| None)
+    }
+}
+
+impl Options {
+    /// Obeys the pause that `read_pause` finds in a temporary refusal. The client waits for a short one
+    /// itself. A long one ends its retries, so that the program can report it and wait: see
+    /// [`requested_pause`](crate::requested_pause).
+    pub const fn with_pauses(
+        remedies: &'static Remedies,
+        read_pause: fn(&HeaderMap) -> Option<Duration>,
+    ) -> Self {
+        Self {
+            remedies,
+            read_pause,
+        }
+    }
+}

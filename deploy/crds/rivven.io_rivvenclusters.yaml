@@ -949,7 +949,10 @@ spec:
                       names:
                         additionalProperties:
                           items:
+                            maxLength: 255
+                            minLength: 1
                             type: string
+                          maxItems: 100
                           type: array
                         description: "For each other namespace, the topics and consumer groups that its objects may use. `*` matches any text. Default: `NAMESPACE.*`."
                         maxProperties: 200

@@ -39,10 +39,10 @@ metadata:
 rules:
   # patch: finalizers and annotations; the spec is the user's.
   - apiGroups: [rivven.io]
-    resources: [rivvenbackups, rivvenclusters, rivvenconnects, rivvenrestores, rivventopics]
+    resources: [rivvenbackups, rivvenclusters, rivvenconnects, rivvenrestores, rivventopics, rivvenusers]
     verbs: [get, list, watch, patch]
   - apiGroups: [rivven.io]
-    resources: [rivvenbackups/status, rivvenclusters/status, rivvenconnects/status, rivvenrestores/status, rivventopics/status]
+    resources: [rivvenbackups/status, rivvenclusters/status, rivvenconnects/status, rivvenrestores/status, rivventopics/status, rivvenusers/status]
     verbs: [patch]
   # delete: a StatefulSet is replaced, without its pods, when its volume template changes. patch: its size, and notes on it.
   - apiGroups: [apps]
@@ -89,10 +89,10 @@ rules:
     verbs: [get, list, watch, create, update]
   # Brokers are restarted by eviction, so that disruption budgets hold. delete: brokers that no StatefulSet keeps any more,
   # of a cluster that is deleted while its StatefulSet is being replaced. create: only as a dry run, which shows whether a changed
-  # pod would be admitted.
+  # pod would be admitted. patch: only one annotation, which makes the kubelet give new logins and rules to the proxy at once.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list, watch, create, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
@@ -347,7 +347,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [rivven.io]
-    resources: ["rivvenbackups","rivvenclusters","rivvenconnects","rivvenrestores","rivventopics"]
+    resources: ["rivvenbackups","rivvenclusters","rivvenconnects","rivvenrestores","rivventopics","rivvenusers"]
     verbs: ["get","list","watch"]
 ---
 # Source: rivven-operator/templates/roles.yaml
@@ -366,7 +366,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [rivven.io]
-    resources: ["rivvenbackups","rivvenconnects","rivvenconnects/scale","rivvenrestores","rivventopics"]
+    resources: ["rivvenbackups","rivvenconnects","rivvenconnects/scale","rivvenrestores","rivventopics","rivvenusers"]
     verbs: ["create","update","patch","delete","deletecollection"]
 ---
 # Source: rivven-operator/templates/roles.yaml

@@ -223,7 +223,7 @@ pub async fn run(args: &NodesArgs, target: &Target) -> Result<ExitCode, Error> {
         },
         Vec::new(),
     );
-    for cluster in Overview::of(Operator::Unknown, &clusters, [&[]; 4]).clusters {
+    for cluster in Overview::of(Operator::Unknown, &clusters, [&[]; 5]).clusters {
         let wanted = sets.get(&cluster.key()).and_then(wanted);
         let mut rows = rows(&cluster, &pods, wanted, &zones);
         rows.retain(|row| row.phase.is_some() || !cluster.is_stopped());

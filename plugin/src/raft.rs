@@ -192,7 +192,7 @@ fn draw(rafts: &[Raft]) -> String {
 }
 
 fn raft(object: &Value, sets: &brokers::Sets) -> Option<Raft> {
-    let cluster = Overview::of(Operator::Unknown, std::slice::from_ref(object), [&[]; 4])
+    let cluster = Overview::of(Operator::Unknown, std::slice::from_ref(object), [&[]; 5])
         .clusters
         .pop()?;
     let Ok(typed) = typed(object) else {

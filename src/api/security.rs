@@ -164,6 +164,8 @@ pub struct RbacSpec {
     /// For each other namespace, the topics and consumer groups that its objects may use. `*` matches
     /// any text. Default: `NAMESPACE.*`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("maxProperties" = 200))]
+    #[schemars(extend("maxProperties" = 200, "additionalProperties" = {
+        "type": "array", "maxItems": 100, "items": { "type": "string", "minLength": 1, "maxLength": 255 }
+    }))]
     pub names: BTreeMap<String, Vec<String>>,
 }

@@ -126,11 +126,15 @@ fn the_admission_policy_covers_every_resource_that_the_operator_may_write() {
 }
 
 /// Pods are deleted only when a cluster is deleted after its StatefulSet, because nothing else would stop
-/// them. They are created only as a dry run, which the admission policy enforces.
+/// them. They are created only as a dry run and patched only in one annotation, which the admission
+/// policy enforces.
 #[test]
-fn pods_are_evicted_and_never_written() {
+fn pods_are_evicted_and_never_replaced() {
     let rules = rules();
-    assert_eq!(rules["pods"], ["get", "list", "watch", "create", "delete"]);
+    assert_eq!(
+        rules["pods"],
+        ["get", "list", "watch", "create", "patch", "delete"]
+    );
     assert_eq!(rules["pods/eviction"], ["create"]);
 }
 

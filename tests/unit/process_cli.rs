@@ -145,7 +145,7 @@ fn the_binary_runs_without_the_source_tree() {
             code,
             crds.matches("kind: CustomResourceDefinition\n").count()
         ),
-        (Some(0), 5)
+        (Some(0), 6)
     );
     let (code, help) = run(&["--help"]);
     assert!(

@@ -176,6 +176,13 @@ fn each_numeric_setting_restarts_brokers_only_as_documented() {
 #[test]
 fn an_upgrade_of_the_operator_restarts_no_broker() {
     let alone = json!({ "replicas": 1, "version": "0.0.22" });
+    let mut secured = alone.clone();
+    secured["tls"] =
+        json!({ "enabled": true, "certSecretName": "tls", "clientCaSecretName": "ca" });
+    secured["auth"] = json!({ "enabled": true, "mechanism": "mtls" });
+    let mutual = serde_json::from_value::<RivvenClusterSpec>(secured.clone()).unwrap();
+    secured["auth"]["mechanism"] = json!("scram");
+    let logins = serde_json::from_value::<RivvenClusterSpec>(secured).unwrap();
     let alone = serde_json::from_value::<RivvenClusterSpec>(alone).unwrap();
     let mut lines = Vec::new();
     for (index, generation) in Generation::all().enumerate() {
@@ -191,6 +198,11 @@ fn an_upgrade_of_the_operator_restarts_no_broker() {
             ));
         };
         line("a released broker", &alone);
+        line("a released broker with mutual TLS", &mutual);
+        // Earlier generations refused logins.
+        if index >= 4 {
+            line("a released broker with logins", &logins);
+        }
         line("three brokers", &spec(&[]).unwrap());
         for (path, value) in fields() {
             line(path, &spec(&[(path, value)]).unwrap());

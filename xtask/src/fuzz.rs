@@ -23,6 +23,7 @@ const RANDOM: &[(&str, &str, &str, &str)] = &[
     ),
     ("worker", "rivven-worker", "all", "pgoutput::"),
     ("worker", "rivven-worker", "all", "mysql::decoder::"),
+    ("proxy", "rivven-proxy", "rivven_proxy", "inspect::fuzz::"),
     ("tests/sim", "rivven-sim", "all", "in_any_order"),
     ("tests/broker", "rivven-test-broker", "all", "chaos::"),
 ];

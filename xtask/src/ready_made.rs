@@ -55,7 +55,7 @@ pub(crate) fn server(prefix: PathBuf, packages: &[&str]) -> Result<PathBuf> {
     }
     ensure!(
         program("micromamba").arg("--version").succeeds(),
-        "the worker's tests need {key}, which Debian lacks: install micromamba"
+        "the tests need {key}, which Debian lacks: install micromamba"
     );
     let root = paths::cache()?.join("ready-made/server");
     let _ = fs::remove_dir_all(&prefix);

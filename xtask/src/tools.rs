@@ -179,10 +179,11 @@ pub(crate) fn helm() -> Result<PathBuf> {
     Ok(bin.join("helm"))
 }
 
-/// Python with an S3 server for the tests of backups, and readers of Avro and Parquet files.
+/// Python with an S3 server for the tests of backups, readers of Avro and Parquet files, and mypy.
 pub(crate) fn python() -> Result<PathBuf> {
     // `moto[server]` would bring what the other clouds' services need, which takes minutes.
-    const PACKAGES: [&str; 5] = [
+    const PACKAGES: [&str; 6] = [
+        "mypy==1.18.2",
         "duckdb==2.0.1",
         "moto[s3]==5.1.22",
         "flask==3.1.3",
@@ -207,6 +208,18 @@ pub(crate) fn python() -> Result<PathBuf> {
         Ok(fs::write(stamp, PACKAGES.join(" "))?)
     })?;
     Ok(python)
+}
+
+/// Installs Rivven's published Python client, whose only wheel is for Python 3.12.
+pub(crate) fn python_client() -> Result<()> {
+    let root = ready_made::server(
+        paths::cache()?.join("python-client"),
+        &["python=3.12", "pip"],
+    )?;
+    program(root.join("bin/python"))
+        .args(["-m", "pip", "install", "--quiet", "--only-binary=:all:"])
+        .arg(format!("rivven=={BROKER}"))
+        .quiet()
 }
 
 /// Installs the programs that `tests/cluster/lake.sh` runs.

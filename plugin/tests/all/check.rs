@@ -84,7 +84,7 @@ fn checks_of_an_unreconciled_cluster_are_unknown() {
     for point in [
         "Expired records are deleted",
         "The version is pinned",
-        "Clients present a certificate",
+        "Clients log in or present a certificate",
     ] {
         assert!(output.contains(&format!("[?] {point}")), "{output}");
     }

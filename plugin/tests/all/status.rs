@@ -171,8 +171,8 @@ fn status_of_100_clusters_takes_under_300_ms() {
         all[4]
     );
     assert_eq!(
-        requests, 6,
-        "clusters, topics, connects, backups, restores and the operator, however many there are"
+        requests, 7,
+        "clusters, topics, connects, backups, restores, users and the operator, however many there are"
     );
     assert_eq!((printed.code, printed.err.as_str()), (1, ""));
     insta::assert_snapshot!("a_hundred_clusters", printed.out);

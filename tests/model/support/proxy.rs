@@ -43,7 +43,7 @@ pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
 }
 
 fn encoded(bytes: &[u8]) -> String {
-    super::text(&json!(ByteString(bytes.to_vec())))
+    serde_json::from_value(json!(ByteString(bytes.to_vec()))).unwrap()
 }
 
 impl Proxy {

@@ -50,6 +50,14 @@ pub(super) const PARTS: &[Part] = &[
         end_to_end::side_by_side(tests()?, &[], show)
     }),
     ("licences and dependencies", |_| dependencies()),
+    ("Python types", |_| {
+        let mypy =
+            program(tools::python()?).args(["-m", "mypy", "--strict", "--cache-dir=/dev/null"]);
+        mypy.arg("proxy/tests/all/published.py")
+            .dir(paths::root())
+            .show()
+            .map(|()| ONE)
+    }),
     ("chart and manifests", |_| chart()),
     (MODEL, |show| {
         // These tests use only simulated time, so they can run at idle priority. With more threads
@@ -70,6 +78,10 @@ pub(super) const PARTS: &[Part] = &[
     ("what a broker must answer", |show| {
         tools::packages()?;
         tools::minio()?;
+        if level::is_long() {
+            tools::connect()?;
+            tools::python_client()?;
+        }
         let (broker, python) = (tools::broker()?, tools::python()?);
         let tests = tests()?
             .iter()

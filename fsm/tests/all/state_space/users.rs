@@ -36,7 +36,7 @@ fn observations() -> Vec<Observation> {
         |o, is| o.password_problem = is.then(|| "missing".to_owned()),
         |o, is| {
             o.refusals
-                .extend(is.then(|| Cause::new(Reason::NameNotAllowed, "group")))
+                .extend(is.then(|| Cause::new(Reason::NameNotAllowed, "group")));
         },
     ];
     for flag in flags {
@@ -49,7 +49,7 @@ fn observations() -> Vec<Observation> {
         |o, it| o.rotation = it,
     );
     all = vary(all, &[None, Some(0), Some(1)], |o, left| {
-        o.previous_until = left.map(|it| now() + TimeDelta::seconds(it))
+        o.previous_until = left.map(|it| now() + TimeDelta::seconds(it));
     });
     let answers = [
         Confirmation::Pending,

@@ -12,6 +12,9 @@ mod bare;
 mod broker;
 mod chart;
 mod page;
+#[allow(clippy::unwrap_used, reason = "a part of the model's tests")]
+#[path = "../../../model/support/proxy.rs"]
+mod proxy;
 mod requests;
 mod scale;
 mod servers;

@@ -147,7 +147,10 @@ fn restarts(field: &Field<'_>) -> String {
         "resources" => "only if CPU and memory cannot be resized in place",
         // These fields stop brokers without changing the pod template.
         "storage.size" | "storage.autoExpand" => "0.0.22 stops while its volume grows",
-        "config" => "see each field",
+        "auth" | "config" => "see each field",
+        "auth.mode" | "auth.rbac.names" => "",
+        "auth.rbac" | "auth.rbac.enabled" => "yes, except 0.0.22 with `scram`",
+        "auth.scramSecretName" | "auth.rbac.configMapName" => "yes, except 0.0.22",
         "stopped" => "stops or starts them",
         path if changes_pod_template(path) => "yes",
         _ => "",

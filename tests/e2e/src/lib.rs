@@ -25,7 +25,7 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use rivven_operator::api::{
     Phase, RivvenBackup, RivvenCluster, RivvenClusterStatus, RivvenConnect, RivvenConnectStatus,
-    RivvenTopic,
+    RivvenTopic, RivvenUser,
 };
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -416,6 +416,7 @@ impl Place {
             futures::try_join!(
                 self.none_left::<RivvenConnect>(),
                 self.none_left::<RivvenTopic>(),
+                self.none_left::<RivvenUser>(),
                 self.none_left::<RivvenCluster>()
             )?;
             operator.leave().await?;

@@ -190,7 +190,13 @@ impl Sink {
                 if self.entry.dead_letter_topic.is_none() {
                     problem += " (if only this record fails, set a dead-letter topic)";
                 } else if trial
-                    .blames(&*self.destination, broker, batch, &record)
+                    .blames(
+                        &*self.destination,
+                        broker,
+                        self.entry.start_offset,
+                        batch,
+                        &record,
+                    )
                     .await
                 {
                     batch

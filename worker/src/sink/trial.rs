@@ -6,6 +6,7 @@ use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
 use super::destination::{Batch, Destination};
+use super::entry::StartOffset;
 use crate::broker::Broker;
 
 /// The failures of one record before the destination is probed. Most outages end earlier.
@@ -27,6 +28,7 @@ impl Trial {
         &mut self,
         destination: &dyn Destination,
         broker: &Mutex<Broker>,
+        start: StartOffset,
         batch: &Batch,
         record: &MessageData,
     ) -> bool {
@@ -42,7 +44,11 @@ impl Trial {
         self.failures = self.failures.saturating_add(1);
         if self.failures >= FAILURES {
             // A failure of the broker or the probe proves nothing, and the write's error is reported.
-            let previous = previous(broker, batch).await.unwrap_or_default();
+            let previous = match start {
+                StartOffset::Earliest => previous(broker, batch).await.unwrap_or_default(),
+                // The user may have excluded that record, and a receiver would act on it.
+                StartOffset::Latest | StartOffset::Timestamp(_) => None,
+            };
             let probe = destination.probe(batch, record, previous.as_ref()).await;
             self.proofs = if probe.unwrap_or(false) {
                 self.proofs + 1

@@ -72,6 +72,10 @@ async fn a_sink_that_is_stuck_at_status_500_names_remedies_that_work() {
     let mut sink = webhook(&receiver, 1);
     sink["dead_letter_topic"] = Value::Null;
     stuck(&sink, "set a dead-letter topic").await;
+    // This sink may never have delivered the earlier record, so it must not probe with it.
+    let mut sink = webhook(&receiver, 1);
+    sink["start_offset"] = json!("latest");
+    stuck(&sink, "add it to reject_statuses").await;
     drain(&webhook(&receiver, 1)).await;
     assert_eq!(broker.events("dead", 2).await, [7, 77]);
 }

@@ -22,6 +22,7 @@ mod program;
 mod publishing;
 mod restored;
 mod retries;
+mod rights;
 mod sink_input;
 mod sinks;
 mod source_benchmark;

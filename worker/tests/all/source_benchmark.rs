@@ -202,7 +202,8 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
             ));
         }
     }
-    println!("{}", lines.join("\n"));
+    // With one test thread, the name of the test is on the current line.
+    println!("\n{}", lines.join("\n"));
     assert!(
         holds || !is_full,
         "each ratio must be at least {MIN_RATIO}, and the memory below {MAX_MIB} MiB"

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::event::Generation;
+use super::lost_copies::{self, CopyTimes};
 use super::marks::{Check, Marks};
 use super::publisher::Publisher;
 use super::selection::SnapshotMode;
@@ -52,6 +53,9 @@ pub(crate) struct Checkpoint<T> {
     /// The offset of its attachment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
+    /// `state` includes the copies that were planned or begun up to this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_copy: Option<i64>,
 }
 
 /// Whether the database can continue at a checkpoint.
@@ -68,17 +72,27 @@ pub(crate) enum Start<T> {
     Anew(Generation),
 }
 
-/// The generation of the last saved checkpoint, kept in memory in case the broker loses all checkpoints.
+/// What a process remembers in case the broker loses checkpoints.
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<Option<Generation>>);
+pub(crate) struct Memory {
+    /// The generation of the last saved checkpoint.
+    generation: Mutex<Option<Generation>>,
+    copies: CopyTimes,
+}
 
 impl Memory {
     fn get(&self) -> Option<Generation> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self
+            .generation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, generation: Generation) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(generation);
+        *self
+            .generation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(generation);
     }
 }
 
@@ -119,6 +133,8 @@ pub(crate) struct Checkpoints<'a, T> {
     requests_end: u64,
     /// The attachment of the next checkpoint, and its offset if the broker has it.
     attachment: Option<(Bytes, Option<u64>)>,
+    /// The tables whose copy began after the checkpoint at which the source has resumed.
+    lost_copies: BTreeSet<String>,
     due: Instant,
 }
 
@@ -131,6 +147,7 @@ impl<T> Checkpoint<T> {
             marks: Marks::default(),
             requests_end: None,
             attachment: None,
+            last_copy: None,
         }
     }
 }
@@ -193,6 +210,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             saved: None,
             requests_end: 0,
             attachment: None,
+            lost_copies: BTreeSet::new(),
             due: Instant::now() + FIRST_INTERVAL,
         })
     }
@@ -305,6 +323,16 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             }
             // The checkpoint that announced the first copy may be among the lost ones.
             checkpoint.is_new &= !is_rebuilt;
+            let (topics, marks) = (&source.topics, &checkpoint.marks);
+            self.lost_copies =
+                lost_copies::in_topics(&mut self.broker, topics, marks, record.timestamp).await?;
+            self.lost_copies
+                .extend(self.memory.copies.after(checkpoint.last_copy));
+            if is_rebuilt && self.memory.get().is_none() {
+                tracing::warn!(
+                    "the broker was rebuilt from a backup; if a copy began after that backup, readers may have only a part of its table: request it again"
+                );
+            }
             break Found::Usable(checkpoint);
         };
         Ok((found, is_allowed, others))
@@ -386,6 +414,18 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         Ok(tables)
     }
 
+    /// Call this when a copy is requested, and before its `truncate`. The next checkpoint must include it.
+    pub(crate) fn note_copy(&self, table: &str) {
+        let saved = self.saved.as_ref().and_then(|(saved, _)| saved.last_copy);
+        self.memory.copies.note(table, saved);
+    }
+
+    /// The tables whose copy must begin again, if they are still captured. The first checkpoint must
+    /// include them.
+    pub(crate) fn take_lost_copies(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.lost_copies)
+    }
+
     async fn last_record(&mut self, offsets: Range<u64>) -> Result<Option<MessageData>> {
         history::last_record(&mut self.broker, &self.partition, offsets).await
     }
@@ -416,6 +456,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         publisher.flush().await?;
         publisher.check(Check::Routine).await?;
         checkpoint.marks = publisher.marks().cloned().unwrap_or_default();
+        checkpoint.last_copy = checkpoint.last_copy.max(self.memory.copies.last());
         let end = self.broker.bounds(&self.partition).await?.end;
         let last = self.saved.as_ref().filter(|(_, offset)| offset + 1 == end);
         if let Some((value, offset)) = &mut self.attachment {

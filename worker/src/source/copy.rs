@@ -1,6 +1,7 @@
 //! Tracks which tables a CDC source has to copy, and its progress. Used for all databases.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
@@ -98,6 +99,11 @@ impl Copies {
         };
         self.stale.iter().map(entry).collect()
     }
+}
+
+/// The pause before a copy that was already repeated `count` times, so that it cannot flood the topic.
+pub(crate) fn pause_before_repeat(count: u32) -> Duration {
+    Duration::from_secs(4_u64.saturating_pow(count)).min(Duration::from_hours(1))
 }
 
 /// The `LIMIT` of the next chunk. It starts low, because the width of the rows is unknown.

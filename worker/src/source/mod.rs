@@ -8,6 +8,7 @@ mod datagen;
 mod event;
 mod history;
 mod http;
+mod lost_copies;
 mod marks;
 mod mysql;
 mod postgres;

@@ -33,7 +33,7 @@ impl SnapshotMode {
     }
 }
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Rule {
     pub(crate) schema: String,
@@ -42,6 +42,16 @@ pub(crate) struct Rule {
     columns: Vec<String>,
     exclude_columns: Vec<String>,
     column_masks: BTreeMap<String, String>,
+    #[serde(skip)]
+    pub(crate) ancestor: Option<Ancestor>,
+}
+
+/// The listed table from which a table inherits, and for whose sake it is captured.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Ancestor {
+    pub(crate) name: String,
+    /// The user has selected no other columns.
+    columns: Vec<String>,
 }
 
 #[derive(PartialEq)]
@@ -56,13 +66,37 @@ impl Rule {
         format!("{}.{}", self.schema, self.table)
     }
 
+    /// The rule for a table that inherits from this one, which has `topic` and `columns`.
+    pub(crate) fn for_heir(
+        &self,
+        (schema, table): (&str, &str),
+        topic: &str,
+        columns: &[String],
+    ) -> Self {
+        let mut rule = self.clone();
+        (rule.schema, rule.table) = (schema.to_owned(), table.to_owned());
+        rule.topic = Some(topic.to_owned());
+        rule.ancestor.get_or_insert_with(|| Ancestor {
+            name: self.name(),
+            columns: columns.to_vec(),
+        });
+        rule
+    }
+
+    /// Whether an inheriting table has added this column to those of the listed table.
+    pub(crate) fn is_added_by_heir(&self, column: &String) -> bool {
+        self.ancestor
+            .as_ref()
+            .is_some_and(|it| !it.columns.contains(column))
+    }
+
     pub(crate) fn is_for(&self, schema: &str, table: &str) -> bool {
         self.schema == schema && self.table == table
     }
 
     pub(crate) fn visibility(&self, column: &String) -> Visibility {
         let listed = self.columns.is_empty() || self.columns.contains(column);
-        if !listed || self.exclude_columns.contains(column) {
+        if !listed || self.is_added_by_heir(column) || self.exclude_columns.contains(column) {
             return Visibility::Excluded;
         }
         self.column_masks

@@ -76,6 +76,16 @@ impl Table {
         })
     }
 
+    /// A table of which only a `truncate` is published.
+    pub(crate) fn without_columns(name: String, topic: String) -> Self {
+        Self {
+            name,
+            topic,
+            columns: Vec::new(),
+            types: None,
+        }
+    }
+
     /// Adds `metadata.columns` to the records. `types` has one entry for each column.
     pub(crate) fn with_types(mut self, types: impl IntoIterator<Item = ColumnType>) -> Self {
         let entry = |(column, kind): (&Column, ColumnType)| {
@@ -88,6 +98,11 @@ impl Table {
         };
         self.types = Some(self.columns.iter().zip(types).filter_map(entry).collect());
         self
+    }
+
+    /// The number of cells in a row.
+    pub(crate) fn width(&self) -> usize {
+        self.columns.len()
     }
 
     /// Whether the column at this index has any effect on records.

@@ -171,22 +171,33 @@ impl Catalog {
             })
     }
 
-    /// Returns a table and all tables to which its changes cascade through foreign keys.
+    /// The tables to which a delete or an update of `parent` cascades, if it triggers the foreign keys
+    /// that `applies` accepts.
     pub(super) fn descendants(
         &self,
-        child: &Name,
-        follows: impl Fn(&Reference) -> bool,
+        parent: &Name,
+        is_delete: bool,
+        applies: impl Fn(&Reference) -> bool,
     ) -> BTreeSet<Name> {
-        let (mut found, mut next) = (BTreeSet::new(), vec![child.clone()]);
-        while let Some(name) = next.pop() {
-            if found.insert(name.clone()) {
-                let children = self
-                    .children(&name)
-                    .filter(|(_, reference)| follows(reference));
-                next.extend(children.map(|(child, _)| child.clone()));
+        let mut found = BTreeSet::new();
+        let mut next = vec![(parent, is_delete, true)];
+        while let Some((name, is_delete, is_first)) = next.pop() {
+            for (child, reference) in self.children(name) {
+                let follows = if is_delete {
+                    reference.follows_delete
+                } else {
+                    reference.follows_update
+                };
+                let deletes_child = is_delete && !reference.sets_null;
+                if follows
+                    && (!is_first || applies(reference))
+                    && found.insert((child, deletes_child))
+                {
+                    next.push((child, deletes_child, false));
+                }
             }
         }
-        found
+        found.into_iter().map(|(name, _)| name.clone()).collect()
     }
 }
 

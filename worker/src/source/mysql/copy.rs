@@ -21,7 +21,8 @@ use mysql_async::prelude::Queryable;
 use super::catalog::NO_SUCH_TABLE;
 use super::changes::key;
 use super::connection::{error_code, in_time};
-use super::copying::{COMMITS, LOCK_TIMEOUT, Outcome, begin, connect, finish, move_to_stream};
+use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
+use super::locks::LOCK_TIMEOUT;
 use super::output::{Output, Window, readings};
 use super::piece::Piece;
 use super::select::{self, Order, Select};
@@ -219,15 +220,13 @@ impl Copier {
                     .await?;
             }
         }
-        match (
-            chunk.cursor,
-            output.progress.state.copies.pending.get_mut(name),
-        ) {
-            (Some(cursor), Some(copy)) => {
-                copy.rows += count;
-                copy.cursor = Some(cursor);
-            }
-            _ => finish(output, name),
+        let is_last = chunk.cursor.is_none();
+        if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
+            copy.rows += count;
+            copy.cursor = chunk.cursor;
+        }
+        if is_last {
+            finish(output, name);
         }
         Ok(Outcome::Progress)
     }

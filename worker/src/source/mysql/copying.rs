@@ -8,7 +8,6 @@ use super::output::Output;
 use crate::source::event::Pass;
 use crate::source::table::Table;
 
-pub(super) const LOCK_TIMEOUT: u16 = 1205;
 pub(super) const COMMITS: &str = "commits that are in the binary log but not yet visible, as when a semi-synchronous replica does not answer";
 
 pub(super) enum Outcome {
@@ -44,9 +43,11 @@ pub(super) async fn begin(
     copies.request(name);
     // Clear this now: by the end of the copy, the table may be stale for a new reason.
     copies.stale.remove(name);
+    output.progress.state.repairs.remove(name);
     if !output.notes.clean.contains(name) {
         // Save first, so that a worker killed after the `truncate` still copies the table.
         output.save().await?;
+        output.progress.note_copy(name);
         move_to_stream(output, pass);
         table.begin_copy(pass, &mut output.publisher).await?;
         output.notes.clean.insert(name.to_owned());
@@ -57,6 +58,11 @@ pub(super) async fn begin(
 pub(super) fn finish(output: &mut Output<'_>, name: &str) {
     tracing::info!("{name} is copied");
     output.notes.clean.remove(name);
-    output.progress.state.copies.pending.remove(name);
+    let copy = output.progress.state.copies.pending.remove(name);
+    let pace = output.notes.paces.entry(name.to_owned()).or_default();
+    pace.rows = copy.map_or(0, |copy| copy.rows);
+    if let Some(due) = output.progress.state.repairs.get_mut(name) {
+        *due = pace.next_copy(None);
+    }
     output.progress.state.copied.insert(name.to_owned());
 }

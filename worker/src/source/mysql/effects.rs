@@ -161,7 +161,7 @@ impl Output<'_> {
     }
 
     async fn truncate(&mut self, rule: &Rule, origin: &mut Origin) -> Result<()> {
-        let table = Table::new(rule, self.filter.topic(rule), &[], &[], &[])?;
+        let table = Table::without_columns(rule.name(), self.filter.topic(rule));
         table
             .publish(Change::Truncate, origin, &mut self.publisher)
             .await?;
@@ -263,19 +263,13 @@ impl Output<'_> {
         action: Option<Action>,
         applies: impl Fn(&Reference) -> bool,
     ) {
-        let follows = |reference: &Reference| match action {
-            Some(Action::Insert) => false,
-            Some(Action::Update) => reference.follows_update,
-            Some(Action::Delete) => reference.follows_delete,
-            None => true,
+        let reached = |is_delete| self.catalog.descendants(parent, is_delete, &applies);
+        let affected = match action {
+            Some(Action::Insert) => return,
+            Some(Action::Update) => reached(false),
+            Some(Action::Delete) => reached(true),
+            None => &reached(false) | &reached(true),
         };
-        let children = self
-            .catalog
-            .children(parent)
-            .filter(|(_, reference)| follows(reference) && applies(reference));
-        let affected: BTreeSet<_> = children
-            .flat_map(|(child, _)| self.catalog.descendants(child, follows))
-            .collect();
         for name in affected {
             if self.rule(&name).is_some() {
                 let cause = format!(

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
+use chrono::Utc;
 use mysql_async::Conn;
 
 use super::binlog::effect::Name;
@@ -13,6 +14,7 @@ use super::catalog::Catalog;
 use super::config::{Config, Filter};
 use super::connection::in_time;
 use super::layout::Layout;
+use super::pace::Pace;
 use super::progress::Progress;
 use super::server::Server;
 use crate::connector::Context;
@@ -47,6 +49,7 @@ pub(super) struct Notes {
     /// Table maps by their IDs.
     pub(super) maps: HashMap<u64, Arc<Mapped>>,
     repeated_copies: HashMap<String, u32>,
+    pub(super) paces: HashMap<String, Pace>,
 }
 
 pub(super) struct Mapped {
@@ -145,13 +148,17 @@ impl Output<'_> {
         }
     }
 
-    /// Reports a table as possibly stale, in cases where a copy would soon be outdated again.
+    /// Reports a table as possibly stale, and copies it only later, because the cause is likely to recur.
     pub(super) fn doubt(&mut self, table: &str, cause: &str) {
         self.notes.clean.remove(table);
         if let Some(window) = self.notes.window(table) {
             window.is_changed = true;
         }
-        if self.awaits_copy(table) || self.progress.state.copies.stale.contains_key(table) {
+        if self.awaits_copy(table) {
+            return;
+        }
+        self.plan_repair(table);
+        if self.progress.state.copies.stale.contains_key(table) {
             return;
         }
         let command = command::copy(self.context, table);
@@ -162,6 +169,41 @@ impl Output<'_> {
         stale.insert(table.to_owned(), cause.to_owned());
     }
 
+    fn plan_repair(&mut self, table: &str) {
+        let repairs = &mut self.progress.state.repairs;
+        if let Some(captured) = self.catalog.tables.get(table)
+            && captured.problem.is_none()
+            && !matches!(
+                self.config.snapshot.mode,
+                SnapshotMode::Never | SnapshotMode::InitialOnly
+            )
+            && !repairs.contains_key(table)
+        {
+            let pace = self.notes.paces.entry(table.to_owned()).or_default();
+            repairs.insert(table.to_owned(), pace.next_copy(captured.estimated_rows));
+        }
+    }
+
+    fn begin_due_repairs(&mut self) {
+        let state = &mut self.progress.state;
+        for (table, due) in std::mem::take(&mut state.repairs) {
+            let cause = state.copies.stale.get(&table);
+            let Some(cause) = cause.filter(|_| self.config.snapshot.mode != SnapshotMode::Never)
+            else {
+                continue;
+            };
+            // A copy that began again at each change would never end.
+            if Utc::now() < due || state.copies.pending.contains_key(&table) {
+                state.repairs.insert(table, due);
+                continue;
+            }
+            tracing::warn!("{table} is copied again, because {cause}");
+            state.copies.request(&table);
+            self.notes.reset(&table);
+            self.notes.paces.entry(table).or_default().note_repeat();
+        }
+    }
+
     pub(super) fn doubt_all(&mut self, cause: &str) {
         for table in self.known_tables() {
             self.doubt(&table, cause);
@@ -170,6 +212,7 @@ impl Output<'_> {
 
     pub(super) fn forget(&mut self, table: &str) {
         self.notes.reset(table);
+        self.progress.state.repairs.remove(table);
         self.progress.state.copied.remove(table);
         self.progress.state.copies.finish(table);
     }
@@ -205,6 +248,10 @@ impl Output<'_> {
                 self.invalidate(table, "the server did not log its changes for some time");
             }
         }
+        for table in &self.progress.take_lost_copies() & &self.known_tables() {
+            self.progress.state.copies.request(&table);
+            self.notes.reset(&table);
+        }
         self.take_requests().await?;
         self.save().await
     }
@@ -219,6 +266,7 @@ impl Output<'_> {
                 state.hidden.remove(&table);
                 state.copies.request(&table);
                 self.notes.reset(&table);
+                self.progress.note_copy(&table);
                 self.notes.maps.clear();
                 self.notes.repeated_copies.remove(&table);
             } else {
@@ -239,6 +287,7 @@ impl Output<'_> {
                 return Err(error);
             }
             self.take_requests().await?;
+            self.begin_due_repairs();
             self.progress.save_if_behind(&mut self.publisher).await?;
             self.report();
         }
@@ -276,6 +325,12 @@ impl Output<'_> {
                 copy
             });
         let mut stale_tables = state.copies.stale_tables();
+        for entry in &mut stale_tables {
+            if let Some(due) = state.repairs.get(&entry.table) {
+                let due = due.format("%F %T UTC");
+                entry.cause = format!("{}; it is copied again at {due}", entry.cause);
+            }
+        }
         for (tables, cause) in [
             (
                 &state.hidden,

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use mysql_async::Conn;
@@ -15,12 +15,14 @@ use mysql_async::prelude::Queryable;
 use super::captured::sql_name;
 use super::config::Config;
 use super::connection::{error_code, in_time};
-use super::copying::{COMMITS, LOCK_TIMEOUT, Outcome, begin, connect, finish, move_to_stream};
+use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
+use super::locks::{LOCK_TIMEOUT, wait_for_ddl};
 use super::output::{Output, Window};
 use super::select::Select;
 use super::server::{self, Position, Server};
 use super::stream::{Stopping, Stream};
 use super::visibility;
+use crate::source::copy::pause_before_repeat;
 use crate::source::event::Pass;
 use crate::source::table::Change;
 
@@ -28,16 +30,15 @@ const SNAPSHOT: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 const DENIED: [u16; 2] = [1044, 1142];
 /// The copy tries a table lock at the second attempt, and then once in this many attempts.
 const ATTEMPTS: u32 = 10;
-/// A table with frequent DDL would otherwise be published again and again, and never completely.
-const MAX_INTERRUPTIONS: u32 = 3;
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-const QUERY_TIMEOUT: u16 = 3024;
+/// A copy that ends sooner needs no second connection.
+const WATCH_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Piece {
     /// The attempts that have failed, by table.
     failures: HashMap<String, u32>,
-    interruptions: HashMap<String, u32>,
+    /// How often DDL has interrupted the copy of a table, and when it may begin again.
+    interruptions: HashMap<String, (u32, Instant)>,
 }
 
 impl Piece {
@@ -48,6 +49,15 @@ impl Piece {
         name: &str,
         pass: &mut Pass,
     ) -> Result<Outcome> {
+        if self
+            .interruptions
+            .get(name)
+            .is_some_and(|(_, due)| Instant::now() < *due)
+        {
+            return Ok(Outcome::WaitsFor(format!(
+                "a retry, because DDL has interrupted the copy of {name}, which has no usable key"
+            )));
+        }
         if !stream.settle(connection).await? {
             return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
         }
@@ -109,12 +119,7 @@ impl Piece {
         name: &str,
         pass: &mut Pass,
     ) -> Result<bool> {
-        let interruptions = self.interruptions.entry(name.to_owned()).or_default();
-        let table = output
-            .catalog
-            .tables
-            .get(name)
-            .filter(|_| *interruptions < MAX_INTERRUPTIONS);
+        let table = output.catalog.tables.get(name);
         let (table, reader) = (table.map(|table| sql_name(&table.name())), connection.id());
         let (config, server, is_killed) = (output.config, output.server, AtomicBool::new(false));
         let watch = async {
@@ -135,7 +140,9 @@ impl Piece {
             connection.query_drop("ROLLBACK").await?;
             return Ok(is_complete);
         }
-        *interruptions += 1;
+        let count = self.interruptions.get(name).map_or(0, |(count, _)| *count);
+        let due = Instant::now() + pause_before_repeat(count);
+        self.interruptions.insert(name.to_owned(), (count + 1, due));
         *connection = connect(output).await?;
         match result {
             Err(error) if error.is::<mysql_async::Error>() => Ok(false),
@@ -144,29 +151,16 @@ impl Piece {
     }
 }
 
-/// Kills the copy's query when DDL waits for it, because all application statements would queue behind
-/// the DDL. A probe query detects that queue, because listing locks needs more grants.
+/// Kills the copy's query when DDL waits for it.
 async fn give_way(
     config: &Config,
     server: &Server,
     table: &str,
     (reader, is_killed): (u32, &AtomicBool),
 ) -> Result<()> {
-    tokio::time::sleep(WATCH_INTERVAL).await;
+    tokio::time::sleep(WATCH_DELAY).await;
     let mut watcher = server.connect(config).await?;
-    // MySQL's shortest timeout for a lock is a second.
-    let probe = if server.is_mariadb {
-        format!("SET STATEMENT lock_wait_timeout = 0 FOR SELECT 1 FROM {table} LIMIT 0")
-    } else {
-        format!("SELECT /*+ MAX_EXECUTION_TIME(500) */ 1 FROM {table} LIMIT 0")
-    };
-    loop {
-        match watcher.query_drop(&probe).await.map_err(anyhow::Error::new) {
-            Err(error) if matches!(error_code(&error), Some(LOCK_TIMEOUT | QUERY_TIMEOUT)) => break,
-            result => result?,
-        }
-        tokio::time::sleep(WATCH_INTERVAL).await;
-    }
+    wait_for_ddl(&mut watcher, server, table).await?;
     is_killed.store(true, Ordering::Relaxed);
     Ok(watcher.query_drop(format!("KILL {reader}")).await?)
 }
@@ -264,6 +258,9 @@ async fn rows(
                 &mut output.publisher,
             )
             .await?;
+        if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
+            copy.rows += 1;
+        }
         if let Some(copy) = &mut output.context.status.lock().copy {
             copy.rows += 1;
         }

@@ -1,5 +1,7 @@
 //! Decides where `mysql-cdc` starts, and saves how far it has come.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 
@@ -245,6 +247,17 @@ impl<'a> Progress<'a> {
         match &mut self.store {
             Some(store) => store.take_requests().await,
             None => Ok(Vec::new()),
+        }
+    }
+
+    pub(super) fn take_lost_copies(&mut self) -> BTreeSet<String> {
+        let store = self.store.as_mut();
+        store.map(Checkpoints::take_lost_copies).unwrap_or_default()
+    }
+
+    pub(super) fn note_copy(&self, table: &str) {
+        if let Some(store) = &self.store {
+            store.note_copy(table);
         }
     }
 

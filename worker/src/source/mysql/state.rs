@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::binlog::gtid::Gtids;
@@ -20,6 +21,9 @@ pub(super) struct State {
     pub(super) copied: BTreeSet<String>,
     #[serde(default)]
     pub(super) copies: Copies,
+    /// When stale tables are copied again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) repairs: BTreeMap<String, DateTime<Utc>>,
     /// Names that an excluded table was renamed to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) hidden: BTreeSet<String>,
@@ -64,6 +68,7 @@ impl State {
     pub(super) fn is_worth_saving(&self, saved: &Self) -> bool {
         (self.position.file != saved.position.file && self.landmark.is_some())
             || self.gtids.is_some() != saved.gtids.is_some()
+            || self.repairs != saved.repairs
             || self.seeks_until != saved.seeks_until
             || (&self.copied, &self.copies, &self.hidden)
                 != (&saved.copied, &saved.copies, &saved.hidden)

@@ -10,7 +10,8 @@ use mysql_async::prelude::Queryable;
 use super::Mysql;
 use super::captured::{Captured, sql_name};
 use super::catalog::Catalog;
-use super::connection::{connect, error_code, in_time};
+use super::connection::{connect, in_time};
+use super::locks::wait_for_ddl;
 use super::output::readings;
 use super::select::Select;
 use super::server::{self, Position, Server};
@@ -18,9 +19,7 @@ use super::visibility;
 use crate::database::{Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::selection::Visibility;
 
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ALTERED: &str = "it was altered meanwhile";
 
 #[async_trait]
@@ -64,10 +63,6 @@ impl Database for Mysql {
         let mut reader = connect(&self.config).await?;
         let mut watcher = connect(&self.config).await?;
         let server = Server::inspect(&mut reader).await?;
-        // MySQL cannot be told not to wait at all.
-        let patience = u8::from(!server.is_mariadb);
-        let setting = format!("SET lock_wait_timeout = {patience}");
-        watcher.query_drop(setting).await?;
         // The server's default may show uncommitted rows, or lock the rows that are read.
         let settings = "SET lock_wait_timeout = 1; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY";
         reader.query_drop(settings).await?;
@@ -87,10 +82,10 @@ impl Database for Mysql {
         let id = reader.id();
         tokio::select! {
             result = read(&mut reader, &captured, table, visit) => result?,
-            result = wait_for_ddl(&mut watcher, table) => {
+            result = wait_for_ddl(&mut watcher, &server, &table.sql_name) => {
                 // Otherwise the library would read the remaining rows, and the lock would stay.
                 watcher.query_drop(format!("KILL {id}")).await?;
-                result?;
+                result.context(UNREADABLE)?;
                 bail!(GAVE_WAY)
             }
         }
@@ -120,17 +115,4 @@ async fn read(
         visit(&values)?;
     }
     Ok(())
-}
-
-/// Returns when a new query of the table would hang, as it does behind DDL that waits for the
-/// reader. The lists of sessions and locks would need more privileges.
-async fn wait_for_ddl(watcher: &mut Conn, table: &Table) -> Result<()> {
-    let probe = format!("SELECT 1 FROM {} LIMIT 1", table.sql_name);
-    loop {
-        tokio::time::sleep(WATCH_INTERVAL).await;
-        match watcher.query_drop(&probe).await.context(UNREADABLE) {
-            Err(error) if error_code(&error) == Some(LOCK_WAIT_TIMEOUT) => return Ok(()),
-            result => result?,
-        }
-    }
 }

@@ -12,8 +12,12 @@ use super::description::{Attribute, Description};
 use super::pgoutput::Lsn;
 use super::snapshot::Snapshot;
 use crate::source::selection::Visibility;
+use crate::source::table::Row;
 
 const MAX_TRUNCATES: usize = 64;
+/// Bounds for a column that had another type when it was written.
+const MAX_NEW_LABELS: usize = 1024;
+const MAX_LABEL_BYTES: usize = 256;
 /// Marks a column that only older records have. A new column with that name would inherit their values.
 const GONE: (i16, u32, u32) = (0, 0, 0);
 
@@ -38,6 +42,15 @@ pub(crate) struct Baseline {
     /// The snapshot of a keyless table's last copy, kept while the stream may repeat changes in that
     /// copy.
     pub(crate) copy: Option<Snapshot>,
+    /// The versions of the enum labels and composite types in its records, by OID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    notation: BTreeMap<u32, String>,
+    /// Labels seen only in the stream so far. One can be added, used and renamed between two surveys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    new_labels: BTreeMap<String, Lsn>,
+    /// The name and the topic of the listed table for whose sake this one is captured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ancestor: Option<(String, String)>,
 }
 
 impl Baseline {
@@ -47,6 +60,7 @@ impl Baseline {
         let key = description.key.iter();
         let key = key.filter_map(|name| description.attribute(name));
         let parts = description.parts.iter();
+        let ancestor = table.rule.ancestor.as_ref();
         Self {
             oid: description.oid,
             publication: format!("{publication}/{}", description.membership),
@@ -60,6 +74,9 @@ impl Baseline {
             new_parts: BTreeMap::new(),
             truncates: Vec::new(),
             copy: None,
+            notation: visible(table).flat_map(|it| it.notation.clone()).collect(),
+            new_labels: BTreeMap::new(),
+            ancestor: ancestor.map(|it| (it.name.clone(), table.topic.clone())),
         }
     }
 
@@ -76,6 +93,26 @@ impl Baseline {
     pub(crate) fn note_part(&mut self, oid: u32, position: Lsn) {
         if !self.parts.contains_key(&oid) {
             self.new_parts.entry(oid).or_insert(position);
+        }
+    }
+
+    pub(crate) fn note_labels(
+        &mut self,
+        table: &Captured,
+        columns: &[String],
+        row: &Row<'_>,
+        position: Lsn,
+    ) {
+        for column in table.description.sent().filter(|it| !it.labels.is_empty()) {
+            let index = columns.iter().position(|name| *name == column.name);
+            if let Some(label) = index.and_then(|index| row.get(index)?.text())
+                && !column.labels.iter().any(|known| known == label)
+                && table.rule.visibility(&column.name) == Visibility::Visible
+                && label.len() <= MAX_LABEL_BYTES
+                && self.new_labels.len() < MAX_NEW_LABELS
+            {
+                self.new_labels.entry(label.to_owned()).or_insert(position);
+            }
         }
     }
 
@@ -99,6 +136,8 @@ impl Baseline {
             for (oid, position) in old.new_parts {
                 self.note_part(oid, position);
             }
+            self.new_labels = old.new_labels;
+            self.new_labels.retain(|_, at| *at >= survey.between.0);
             (self.truncates, self.copy) = (old.truncates, old.copy);
         }
         cause
@@ -111,11 +150,23 @@ impl Baseline {
             "the publication was changed"
         } else if new.key != self.key {
             "its key was changed"
+        } else if new.ancestor != self.ancestor {
+            "it is captured by another entry of tables"
+        } else if self.has_other_notation(new, table, surveyed) {
+            "an enum label was renamed, or a composite type was altered"
         } else {
             let by_parts = self.compare_parts(new, &table.description, surveyed);
             return by_parts.or_else(|| self.compare_columns(new, table, surveyed));
         };
         Some(cause.to_owned())
+    }
+
+    fn has_other_notation(&self, new: &Self, table: &Captured, surveyed: Lsn) -> bool {
+        let is_altered = |(oid, old)| new.notation.get(oid).is_some_and(|now| now != old);
+        let is_gone = |(label, at): (&String, &Lsn)| {
+            *at < surveyed && !visible(table).any(|column| column.labels.contains(label))
+        };
+        self.notation.iter().any(is_altered) || self.new_labels.iter().any(is_gone)
     }
 
     fn compare_parts(&self, new: &Self, table: &Description, surveyed: Lsn) -> Option<String> {
@@ -159,6 +210,8 @@ impl Baseline {
                 Some(old) if old.1 != kind || (old.2 != version && is_rewritten) => "converted",
                 None if number <= self.last_column => "renamed, or newly selected",
                 None if column.fills_old_rows || is_rewritten => "added with values",
+                // The stream has left it out, because it could have been a column of this table only.
+                None if self.ancestor.is_some() => "added to its parent",
                 None if !has_no_gap => "added while another one was dropped",
                 _ => return None,
             };
@@ -177,6 +230,11 @@ impl Baseline {
 fn shown(table: &Captured) -> impl Iterator<Item = &Attribute> {
     let columns = table.description.sent();
     columns.filter(|column| table.rule.visibility(&column.name) != Visibility::Excluded)
+}
+
+/// The columns whose values records have.
+fn visible(table: &Captured) -> impl Iterator<Item = &Attribute> {
+    shown(table).filter(|column| table.rule.visibility(&column.name) == Visibility::Visible)
 }
 
 fn shape(column: &Attribute) -> (i16, u32, u32) {

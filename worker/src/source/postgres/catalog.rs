@@ -91,6 +91,9 @@ impl Survey {
                 Err(error) => drop(problems.insert(name, error.to_string())),
             }
         }
+        if !selection.rules.is_empty() {
+            add_heirs(connection, config, &mut tables, &problems).await?;
+        }
         Ok(Self {
             between: (before, Snapshot::take(connection).await?.flushed),
             publication,
@@ -120,6 +123,51 @@ impl Survey {
         );
         Ok(())
     }
+}
+
+/// Adds the tables that inherit from the listed ones, whose queries return their rows too. Each has
+/// its own stream, because a key is not unique across them.
+async fn add_heirs(
+    connection: &mut Connection,
+    config: &Config,
+    tables: &mut Vec<Captured>,
+    problems: &BTreeMap<String, String>,
+) -> Result<()> {
+    let mut next = 0;
+    while let Some(parent) = tables.get(next) {
+        next += 1;
+        if parent.description.heirs.is_empty() {
+            continue;
+        }
+        // The rules of two parents could contradict each other.
+        let condition = format!(
+            "c.oid IN (SELECT inhrelid FROM pg_inherits GROUP BY 1 HAVING bool_and(inhparent = {}))
+                AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')",
+            parent.description.oid
+        );
+        let heir = |description: Description| {
+            let name = (&*description.schema, &*description.name);
+            let rule = parent
+                .rule
+                .for_heir(name, &parent.topic, &parent.description.columns);
+            let is_listed = problems.contains_key(&rule.name())
+                || tables
+                    .iter()
+                    .any(|it| it.description.oid == description.oid);
+            let fits = description.row_filter == parent.description.row_filter
+                && !description.key.iter().any(|it| rule.is_added_by_heir(it))
+                && rule.check_columns(&description.columns).is_ok();
+            (fits && !is_listed).then(|| Captured {
+                rule,
+                topic: parent.topic.clone(),
+                description,
+            })
+        };
+        let described = describe(connection, config, &condition).await?;
+        let heirs: Vec<_> = described.into_iter().filter_map(heir).collect();
+        tables.extend(heirs);
+    }
+    Ok(())
 }
 
 fn condition(config: &Config, selection: &Selection) -> String {
@@ -162,17 +210,32 @@ pub(crate) async fn prepare(
     survey.require_tables()?;
     // A newly created table must not stop the others. It is added to the publication shortly after.
     let is_required = !selection.rules.is_empty() || survey.publication.is_none();
-    let mut missing = Vec::new();
+    let (mut missing, mut heirs) = (Vec::new(), Vec::new());
     for table in survey.unpublished().filter(|_| is_required) {
-        survey.check(table, config)?;
-        missing.push(&table.description);
+        let checked = survey.check(table, config);
+        if table.rule.ancestor.is_none() {
+            checked?;
+            missing.push(&table.description);
+        } else if checked.is_ok() {
+            heirs.push(&table.description);
+        }
+    }
+    if !missing.is_empty() {
+        let is_whole_schemas =
+            selection.rules.is_empty() && !config.schemas.is_empty() && known.is_empty();
+        publication::add(connection, config, &missing, is_whole_schemas).await?;
+    }
+    // Nor must an inheriting table. The running source tries again, and reports the error.
+    if !heirs.is_empty()
+        && publication::add(connection, config, &heirs, false)
+            .await
+            .is_ok()
+    {
+        missing.extend(heirs);
     }
     if missing.is_empty() {
         return Ok((survey, Vec::new()));
     }
-    let is_whole_schemas =
-        selection.rules.is_empty() && !config.schemas.is_empty() && known.is_empty();
-    publication::add(connection, config, &missing, is_whole_schemas).await?;
     let added = missing.iter().map(|table| table.oid).collect();
     let survey = take_patiently(connection, config, selection, known).await?;
     Ok((survey, added))

@@ -36,7 +36,7 @@ struct Streamed {
 pub(crate) struct Changes<'a> {
     selection: &'a Selection,
     session: Lazy,
-    /// The tables that were announced after their last change.
+    /// The last announcement of each table.
     announced: HashMap<u32, Relation>,
     last_announced: Option<u32>,
     /// `None` for a table that is published but not selected.
@@ -56,7 +56,13 @@ impl<'a> Changes<'a> {
 
     pub(crate) fn announce(&mut self, relation: Relation) {
         self.last_announced = Some(relation.oid);
+        self.streamed.remove(&relation.oid);
         self.announced.insert(relation.oid, relation);
+    }
+
+    /// Makes the next change of each table look for its rule again.
+    pub(crate) fn forget_rules(&mut self) {
+        self.streamed.clear();
     }
 
     /// Call this before each change. Returns the name of the changed table, if it is selected.
@@ -67,7 +73,9 @@ impl<'a> Changes<'a> {
         position: Lsn,
         tables: &mut Tables<'_>,
     ) -> Result<Option<&str>> {
-        if let Some(relation) = self.announced.remove(&oid) {
+        if !self.streamed.contains_key(&oid)
+            && let Some(relation) = self.announced.get(&oid).cloned()
+        {
             let streamed = self.resolve(relation, position, tables).await?;
             self.streamed.insert(oid, streamed);
         }
@@ -101,7 +109,12 @@ impl<'a> Changes<'a> {
             tables.invalidate(&other, &format!("it was written to under the name {name}"));
         }
         let rule = self.selection.rule(&relation.schema, &relation.name);
-        let Some(rule) = rule.filter(|_| config.includes_schema(&relation.schema)) else {
+        let inherited = || {
+            let table = tables.captured.get(&name)?;
+            (table.description.oid == relation.oid).then(|| table.rule.clone())
+        };
+        let rule = rule.filter(|_| config.includes_schema(&relation.schema));
+        let Some(rule) = rule.or_else(inherited) else {
             return Ok(None);
         };
         if tables
@@ -198,6 +211,16 @@ impl<'a> Changes<'a> {
         if let Some(baseline) = tables.baselines.get_mut(name) {
             if is_partitioned && matches!(change, Change::Truncate) {
                 baseline.note_truncate(transaction.xid);
+            }
+            if let (Change::Insert(row) | Change::Update(_, row), Some(captured)) =
+                (&change, tables.captured.get(name))
+            {
+                baseline.note_labels(
+                    captured,
+                    &streamed.relation.columns,
+                    row,
+                    transaction.commit,
+                );
             }
             baseline.copy.take_if(|copy| transaction.commit >= copy.end);
             is_in_copy |= baseline

@@ -1,5 +1,7 @@
 //! Reads the next rows of a table, in a transaction that ends before they are published.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use postgres_protocol::message::backend::DataRowBody;
@@ -9,24 +11,26 @@ use super::config::Config;
 use super::connection::{Connection, LOCKED, cells, code};
 use super::description::Description;
 use super::login::Lazy;
+use super::piece::{Interrupted, Piece};
+use super::reading::{self, MISSING, is_current};
 use super::snapshot::Snapshot;
 use super::types;
+use crate::connector;
 use crate::error::permanent;
 use crate::source::copy::{CHUNK_BYTES, ChunkRows, Cursor};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
 use crate::source::table::{Change, Table};
 
-/// Without statistics, the planner would sort the rest of the table for each chunk.
-const BEGIN: &str = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; SET LOCAL enable_sort = off";
+pub(crate) const UNLOCK: &str = "another session to unlock the table";
+const PAUSE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Chunk {
     pub(crate) snapshot: Snapshot,
     pub(crate) table: Table,
     rows: Vec<DataRowBody>,
-    /// A table without a visible key is one chunk. Rows beyond the size limit are read from this
-    /// connection.
-    rest: Option<Connection>,
+    /// A table without a visible key is one chunk, whose other rows are read while it is published.
+    rest: Option<Piece>,
     /// `None` after the last chunk.
     pub(crate) cursor: Option<Cursor>,
 }
@@ -64,8 +68,7 @@ pub(crate) async fn read(
     }
     result.or_else(|error| match code(&error) {
         LOCKED => Ok(Read::Locked),
-        // The schema, the table or a column is missing.
-        "3F000" | "42P01" | "42703" => Ok(Read::Altered),
+        code if MISSING.contains(&code) || error.is::<Interrupted>() => Ok(Read::Altered),
         "42501" => Err(error.context(format!(
             "cannot copy {name}; grant SELECT on it, and give the user BYPASSRLS if it has row security"
         ))),
@@ -81,11 +84,7 @@ async fn read_in_transaction(
     let connection = session.get(config).await?;
     let description = &request.table.description;
     let table = layout(connection, config, request.table).await?;
-    let begin = request.shared_snapshot.map_or_else(
-        || BEGIN.to_owned(),
-        |id| format!("{BEGIN}; SET TRANSACTION SNAPSHOT {}", escape_literal(id)),
-    );
-    connection.execute(&begin).await?;
+    reading::begin(connection, request.shared_snapshot).await?;
     let snapshot = Snapshot::take(connection).await?;
     if let Some(xid) = request.after.iter().find(|xid| !snapshot.sees(**xid)) {
         return Ok(Read::Unseen(*xid));
@@ -93,8 +92,23 @@ async fn read_in_transaction(
     if !is_current(connection, description).await? {
         return Ok(Read::Altered);
     }
+    let (columns, from) = (column_list(&table, description), from(description));
+    if let Some(holder) = session.0.take_if(|_| !table.has_visible_key()) {
+        let mut piece = Piece::open(holder, config, description, (&columns, &from)).await?;
+        let (rows, mut rest) = (piece.next(config).await?, Some(piece));
+        if let Some(piece) = rest.take_if(|piece| piece.is_done) {
+            piece.close().await;
+        }
+        return Ok(Read::Chunk(Box::new(Chunk {
+            snapshot,
+            table,
+            rows,
+            rest,
+            cursor: None,
+        })));
+    }
+    let connection = session.get(config).await?;
     let last = match request.cursor {
-        _ if !table.has_visible_key() => None,
         Some(cursor) => Some(cursor.last.clone()),
         None => last_key(connection, description).await?,
     };
@@ -102,22 +116,16 @@ async fn read_in_transaction(
         let after = request.cursor.map(|cursor| &cursor.after[..]);
         range(description, after, last, request.limit.0)
     });
-    let sql = select(&table, description) + &range.unwrap_or_default();
+    let sql = format!("SELECT {columns} {from}{}", range.unwrap_or_default());
     connection.start(&sql).await?;
-    let (mut rows, mut bytes) = (Vec::new(), 0);
-    while bytes <= CHUNK_BYTES
-        && let Some(row) = connection.next_row().await?
-    {
-        bytes += row.buffer().len() + size_of::<DataRowBody>();
-        rows.push(row);
-    }
+    let (rows, bytes) = reading::next_rows(connection).await?;
     let is_cut = bytes > CHUNK_BYTES;
     // The lock came after the snapshot. A table that was rewritten in between looks empty.
     if !is_cut && !is_current(connection, description).await? {
         return Ok(Read::Altered);
     }
     // Closing the connection quickly stops a query whose rows are much wider than expected.
-    let rest = session.0.take_if(|_| is_cut).filter(|_| last.is_none());
+    session.0.take_if(|_| is_cut);
     let cursor = match (last, rows.last()) {
         (Some(last), Some(row)) if is_cut || rows.len() == request.limit.0 => Some(Cursor {
             after: key_of(row, request.table)?,
@@ -130,40 +138,50 @@ async fn read_in_transaction(
         snapshot,
         table,
         rows,
-        rest,
+        rest: None,
         cursor,
     })))
 }
 
 impl Chunk {
-    /// Publishes the chunk and calls `on_row` for each row, which can end a large copy by returning
-    /// false. Returns whether all rows were published.
+    /// Publishes the chunk and calls `on_row` for each row. Returns false if the worker stops before
+    /// all rows are published.
     pub(crate) async fn publish(
         &mut self,
+        (context, config): (&connector::Context, &Config),
         pass: &mut Pass,
         publisher: &mut Publisher,
-        mut on_row: impl FnMut() -> bool,
+        mut on_row: impl FnMut(),
     ) -> Result<bool> {
-        let mut rows = std::mem::take(&mut self.rows).into_iter();
         loop {
-            let row = match (rows.next(), &mut self.rest) {
-                (None, Some(connection)) => connection.next_row().await?,
-                (row, _) => row,
+            for row in std::mem::take(&mut self.rows) {
+                if self.rest.is_some() && context.stop.is_cancelled() {
+                    return Ok(false);
+                }
+                let mut row = cells(&row)?;
+                row.truncate(self.table.width());
+                self.table
+                    .publish(Change::Insert(row), &mut pass.origin, publisher)
+                    .await?;
+                on_row();
+            }
+            let Some(piece) = &mut self.rest else {
+                return Ok(true);
             };
-            let Some(row) = row else { break };
-            let change = Change::Insert(cells(&row)?);
-            self.table
-                .publish(change, &mut pass.origin, publisher)
-                .await?;
-            if !on_row() && self.rest.is_some() {
+            let result = piece.next(config).await;
+            let is_locked = result.as_ref().is_err_and(|error| code(error) == LOCKED);
+            if let Some(copy) = &mut context.status.lock().copy {
+                copy.waiting_for = is_locked.then(|| UNLOCK.to_owned());
+            }
+            if !is_locked {
+                self.rows = result?;
+            } else if !context.pause(PAUSE).await {
                 return Ok(false);
             }
+            if let Some(piece) = self.rest.take_if(|piece| piece.is_done) {
+                piece.close().await;
+            }
         }
-        if let Some(mut connection) = self.rest.take() {
-            connection.execute("ROLLBACK").await?;
-            connection.close().await?;
-        }
-        Ok(true)
     }
 }
 
@@ -179,22 +197,7 @@ async fn layout(connection: &mut Connection, config: &Config, table: &Captured) 
     Ok(layout.with_types(types::resolve(connection, &kinds).await?))
 }
 
-/// Whether the name still means this table, no column was added, and no file was replaced since the
-/// snapshot. `pg_relation_filenode` and `to_regclass` see the present, and `pg_class` the snapshot.
-async fn is_current(connection: &mut Connection, table: &Description) -> Result<bool> {
-    let sql = format!(
-        "SELECT bool_or(oid = {oid} AND oid = to_regclass({name}) AND relnatts = {columns})
-            AND bool_and(relkind <> 'r' OR relfilenode = pg_relation_filenode(oid) IS TRUE)
-        FROM pg_class WHERE oid = ANY({oids})",
-        oid = table.oid,
-        name = escape_literal(&table.qualified_name()),
-        columns = table.last_column,
-        oids = table.oids()
-    );
-    Ok(connection.execute(&sql).await? == ["t"])
-}
-
-fn select(table: &Table, description: &Description) -> String {
+fn column_list(table: &Table, description: &Description) -> String {
     let expression = |(index, name): (usize, &String)| {
         if table.needs(index) {
             escape_identifier(name)
@@ -204,7 +207,7 @@ fn select(table: &Table, description: &Description) -> String {
     };
     let columns = description.columns.iter().enumerate();
     let list: Vec<_> = columns.map(expression).collect();
-    format!("SELECT {} {}", list.join(", "), from(description))
+    list.join(", ")
 }
 
 /// The `FROM` and `WHERE` clauses for a table. More conditions can be appended.

@@ -25,11 +25,13 @@ use super::chunk::{self, Chunk, Read, Request};
 use super::connection::code;
 use super::login::Lazy;
 use super::pgoutput::Lsn;
+use super::piece::Interrupted;
 use super::snapshot::{self, Snapshot};
 use super::tables::Tables;
-use crate::source::copy::ChunkRows;
+use crate::source::copy::{ChunkRows, pause_before_repeat};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
+use crate::source::table::Table;
 
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -133,6 +135,24 @@ impl Copier {
         Ok(is_due)
     }
 
+    /// Removes the rows of the tables that no longer inherit from a captured one.
+    pub(crate) async fn clear_former_heirs(
+        &mut self,
+        tables: &mut Tables<'_>,
+        publisher: &mut Publisher,
+    ) -> Result<()> {
+        for (name, topic) in std::mem::take(&mut tables.former_heirs) {
+            let progress = &mut tables.progress;
+            let position = Lsn(progress.pushed.0.saturating_sub(1));
+            self.pass = Pass::new(progress.current.generation.position(&position), false);
+            Table::without_columns(name, topic)
+                .begin_copy(&mut self.pass, publisher)
+                .await?;
+            progress.current.state.position = Some(progress.pushed);
+        }
+        Ok(())
+    }
+
     fn drop_void_work(&mut self, tables: &mut Tables<'_>) {
         let restarted = std::mem::take(&mut tables.restarted);
         let is_valid =
@@ -195,6 +215,9 @@ impl Copier {
             if self.pass.replaces && saved.is_none_or(|saved| saved.cursor.is_some()) {
                 tables.save(publisher).await?;
             }
+            if self.pass.replaces {
+                tables.progress.store.note_copy(&name);
+            }
             chunk.table.begin_copy(&mut self.pass, publisher).await?;
         }
         let count = || {
@@ -202,9 +225,10 @@ impl Copier {
             if let Some(copy) = &mut context.status.lock().copy {
                 copy.rows = pending.rows;
             }
-            !context.stop.is_cancelled()
         };
-        let result = chunk.publish(&mut self.pass, publisher, count).await;
+        let result = chunk
+            .publish((context, tables.config), &mut self.pass, publisher, count)
+            .await;
         match result.with_context(|| format!("cannot copy {name}")) {
             Ok(true) => {}
             Ok(false) => return Ok(()),
@@ -240,11 +264,18 @@ impl Copier {
         tables: &Tables<'_>,
         repeats_rows: bool,
     ) -> Result<()> {
-        let Some(job) = self.job.take().filter(|_| !code(&error).is_empty()) else {
+        let is_interrupted = error.is::<Interrupted>();
+        let Some(job) = self
+            .job
+            .take()
+            .filter(|_| is_interrupted || !code(&error).is_empty())
+        else {
             return Err(error);
         };
         let count = self.failures.get(&job.name).map_or(0, |(count, _)| *count);
-        let delay = if repeats_rows {
+        let delay = if is_interrupted {
+            pause_before_repeat(count)
+        } else if repeats_rows {
             Duration::from_mins(1 << count.min(10))
         } else {
             tables.context.config.settings.retry.backoff(count)
@@ -309,7 +340,7 @@ impl Job {
                 let connection = session.get(tables.config).await?;
                 snapshot::name_transaction(connection, Some(xid)).await?
             }
-            Read::Locked => Some("another session to unlock the table".to_owned()),
+            Read::Locked => Some(chunk::UNLOCK.to_owned()),
             Read::Altered => Some("the new definition of the table".to_owned()),
         };
         // Otherwise the list would grow for as long as the copy waits.

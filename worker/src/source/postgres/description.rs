@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::Connection;
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct Description {
     pub(crate) oid: u32,
     pub(crate) schema: String,
@@ -34,7 +34,7 @@ pub(crate) struct Description {
     pub(crate) estimated_rows: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct Attribute {
     pub(crate) name: String,
     pub(crate) number: i16,
@@ -50,9 +50,13 @@ pub(crate) struct Attribute {
     pub(crate) is_in_key: bool,
     /// Rows that are older than the column have its default, which the WAL does not show.
     pub(crate) fills_old_rows: bool,
+    /// The OID and the version of each enum label and composite type that its values can contain.
+    pub(crate) notation: Vec<(u32, String)>,
+    /// The labels of its type, if that is an enum.
+    pub(crate) labels: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct Part {
     pub(crate) oid: u32,
     pub(crate) name: String,
@@ -96,6 +100,20 @@ impl Description {
     }
 }
 
+/// The query for [`Attribute::notation`] of `a`. It looks into arrays, domains, composite types, ranges
+/// and multiranges. Types with an OID below 16384 are built in, and never change.
+const NOTATION: &str = "WITH RECURSIVE used(id) AS (
+        SELECT a.atttypid WHERE a.atttypid >= 16384
+        UNION SELECT unnest((SELECT ARRAY[typelem, typbasetype]
+                || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0)
+                || ARRAY(SELECT rngsubtype FROM pg_range r WHERE typtype IN ('r', 'm')
+                    AND id::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid'))
+            FROM pg_type WHERE oid = id)) FROM used WHERE id >= 16384)
+    SELECT json_build_array(oid::int8, xmin::text) FROM pg_enum WHERE enumtypid = ANY(ARRAY(TABLE used))
+    UNION ALL SELECT json_build_array(oid::int8, ARRAY(SELECT attisdropped FROM pg_attribute
+            WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum)::text)
+        FROM pg_type WHERE oid = ANY(ARRAY(TABLE used)) AND typtype = 'c'";
+
 /// Describes the tables that meet a condition on `c`, their `pg_class`, and `n`, their namespace.
 ///
 /// `to_jsonb` reads the columns that exist only since PostgreSQL 15. `pg_partition_tree` is not
@@ -126,6 +144,8 @@ pub(crate) async fn describe(
                     'is_sent', coalesce(p.entry -> 'attnames' ? attname, attgenerated = '')
                         AND (attgenerated = '' OR {version} >= 18),
                     'is_in_key', attnum = ANY((k.indkey::int2[])[0:k.indnkeyatts - 1]) IS TRUE,
+                    'notation', ARRAY({NOTATION}),
+                    'labels', ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid),
                     'fills_old_rows', attname = ANY(filled.names))
                 FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
                 ORDER BY attnum) AS attributes,

@@ -9,12 +9,15 @@ mod connection;
 mod copier;
 mod description;
 mod feedback;
+mod locks;
 mod login;
 mod lookup;
 mod once;
 mod pgoutput;
+mod piece;
 mod progress;
 mod publication;
+mod reading;
 mod server;
 mod slot;
 mod snapshot;
@@ -30,14 +33,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
 
-use self::catalog::Known;
+use self::catalog::{Known, Survey};
 use self::config::Config;
 use self::connection::{Connection, Purpose};
 use self::progress::{Progress, Shared};
 use self::tables::Tables;
 use super::checkpoint::{self, Checkpoints};
 use super::publisher::{Publisher, Target};
-use super::selection::{Selection, SnapshotMode, parse_rules};
+use super::selection::{Rule, Selection, SnapshotMode, parse_rules};
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
 
 pub(crate) struct Postgres {
@@ -179,13 +182,23 @@ impl Connector for Postgres {
             !self.is_finite(),
             "the mode initial_only takes no requests: run the worker again"
         );
-        ensure!(
-            rules.is_empty()
-                || rules
-                    .iter()
-                    .any(|rule| rule.name() == table || rule.table == table),
-            "the source has no table {table}: name one of its tables as schema.table"
-        );
+        let is_meant = |rule: &Rule| rule.name() == table || rule.table == table;
+        if !rules.is_empty() && !rules.iter().any(is_meant) {
+            // Only the database knows the tables that inherit from the listed ones.
+            let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
+            let survey = Survey::take(
+                &mut connection,
+                &self.config,
+                &self.selection,
+                &Known::new(),
+            )
+            .await?;
+            connection.close().await?;
+            ensure!(
+                survey.tables.iter().any(|it| is_meant(&it.rule)),
+                "the source has no table {table}: name one of its tables as schema.table"
+            );
+        }
         checkpoint::request_copy(context, &self.identity(), table).await
     }
 

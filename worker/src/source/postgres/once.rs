@@ -51,7 +51,6 @@ pub(crate) async fn copy(
                 copy.rows += rows;
                 copy.waiting_for = waiting_for.map(str::to_owned);
             }
-            true
         };
         let (mut cursor, mut limit) = (None, ChunkRows::default());
         loop {
@@ -64,17 +63,21 @@ pub(crate) async fn copy(
             };
             match chunk::read(&mut session, config, request).await? {
                 Read::Chunk(mut chunk) => {
-                    let result = chunk.publish(&mut pass, publisher, || report(1, None));
-                    result
+                    let result =
+                        chunk.publish((context, config), &mut pass, publisher, || report(1, None));
+                    if !result
                         .await
-                        .with_context(|| format!("cannot copy {name}"))?;
+                        .with_context(|| format!("cannot copy {name}"))?
+                    {
+                        return Ok(());
+                    }
                     cursor = chunk.cursor;
                     if cursor.is_none() {
                         break;
                     }
                 }
                 Read::Locked | Read::Unseen(_) => {
-                    report(0, Some("another session to unlock the table"));
+                    report(0, Some(chunk::UNLOCK));
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
                 Read::Altered => bail!("{name} was altered during the copy, which begins again"),

@@ -34,6 +34,7 @@ impl std::fmt::Display for Lsn {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Relation {
     pub(crate) oid: u32,
     pub(crate) schema: String,

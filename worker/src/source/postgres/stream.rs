@@ -143,7 +143,14 @@ impl Stream<'_> {
     async fn between_transactions(&mut self) -> Result<bool> {
         let pushed = self.tables.progress.pushed;
         if let Some(survey) = self.survey.take_if(|survey| pushed >= survey.between.1) {
+            let rules = self.tables.inherited_rules();
             self.tables.apply(survey);
+            if rules != self.tables.inherited_rules() {
+                self.changes.forget_rules();
+            }
+            self.copier
+                .clear_former_heirs(&mut self.tables, self.publisher)
+                .await?;
             self.is_surveyed = true;
             self.copier.report(&self.tables);
         }

@@ -12,7 +12,7 @@ use super::publication;
 use crate::connector::Context;
 use crate::source::copy::Copies;
 use crate::source::publisher::Publisher;
-use crate::source::selection::SnapshotMode;
+use crate::source::selection::{Rule, SnapshotMode};
 use crate::status::StaleTable;
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
@@ -28,6 +28,8 @@ pub(crate) struct Tables<'a> {
     pub(crate) untouched: BTreeSet<String>,
     /// Tables whose running copy must be discarded. The copier clears this set.
     pub(crate) restarted: BTreeSet<String>,
+    /// Names and topics of the tables whose rows have left a captured parent. The copier clears this list.
+    pub(crate) former_heirs: Vec<(String, String)>,
     /// Problems that a copy would not repair and that the user must fix, by table.
     problems: BTreeMap<String, String>,
     warnings: BTreeSet<String>,
@@ -53,6 +55,7 @@ impl<'a> Tables<'a> {
             baselines,
             untouched: BTreeSet::new(),
             restarted: BTreeSet::new(),
+            former_heirs: Vec::new(),
             problems: BTreeMap::new(),
             warnings: BTreeSet::new(),
         }
@@ -64,6 +67,9 @@ impl<'a> Tables<'a> {
         let is_new = std::mem::take(&mut self.progress.current.is_new);
         for table in &survey.tables {
             let name = table.rule.name();
+            if !is_new {
+                self.notice_heir(table);
+            }
             self.adopt(table, &survey);
             let state = &mut self.progress.current.state;
             if self.config.snapshot.mode == SnapshotMode::Never {
@@ -80,6 +86,29 @@ impl<'a> Tables<'a> {
         }
         let tables = survey.tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
+    }
+
+    /// The rows of a new inheriting table are missing in the topic of its parent, in any snapshot mode.
+    fn notice_heir(&mut self, table: &Captured) {
+        let name = table.rule.name();
+        if let Some(ancestor) = &table.rule.ancestor
+            && self.config.snapshot.mode == SnapshotMode::Never
+            && !self.baselines.contains_key(&name)
+        {
+            self.invalidate(
+                &name,
+                &format!("it has begun to inherit from {}", ancestor.name),
+            );
+        }
+    }
+
+    /// The rules of the inheriting tables, which change with the catalog.
+    pub(crate) fn inherited_rules(&self) -> Vec<Rule> {
+        let rules = self.captured.values().map(|table| &table.rule);
+        rules
+            .filter(|rule| rule.ancestor.is_some())
+            .cloned()
+            .collect()
     }
 
     /// Upgrades a checkpoint of an older worker version, which has only the OIDs of the copied tables.
@@ -105,6 +134,10 @@ impl<'a> Tables<'a> {
         kept.extend(survey.problems.keys().cloned());
         self.forget_all_but(&kept);
         let mut problems = std::mem::take(&mut survey.problems);
+        let usable = tables
+            .iter()
+            .filter(|it| !problems.contains_key(&it.rule.name()));
+        let usable: BTreeSet<_> = usable.map(|it| it.description.oid).collect();
         let tables: Vec<_> = tables
             .into_iter()
             .filter(|table| table.description.is_published)
@@ -115,8 +148,9 @@ impl<'a> Tables<'a> {
             if let Some(cause) = baseline.and_then(|it| it.advance(table, &survey)) {
                 self.invalidate(&name, &cause);
             }
+            self.notice_heir(table);
             self.adopt(table, &survey);
-            if let Some(gap) = gap(table, &tables, &survey) {
+            if let Some(gap) = gap(table, &usable, &survey) {
                 problems.entry(name.clone()).or_insert(gap);
             }
             let publication = survey.publication.as_ref();
@@ -139,7 +173,13 @@ impl<'a> Tables<'a> {
     }
 
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
-        for name in self.baselines.keys() {
+        for (name, baseline) in &self.baselines {
+            if let Some((ancestor, topic)) = &baseline.ancestor
+                && kept.contains(ancestor)
+                && !kept.contains(name)
+            {
+                self.former_heirs.push((name.clone(), topic.clone()));
+            }
             // With an explicit `tables` list, the user has removed the table on purpose.
             if !kept.contains(name) && self.config.tables.is_empty() {
                 self.context.status.error(&anyhow!(
@@ -170,6 +210,11 @@ impl<'a> Tables<'a> {
 
     /// Schedules the copies that the user has requested.
     pub(crate) async fn take_requests(&mut self) -> Result<()> {
+        for name in self.progress.store.take_lost_copies() {
+            if self.baselines.contains_key(&name) {
+                self.request(&name);
+            }
+        }
         for request in self.progress.store.take_requests().await? {
             let schema = self.config.schemas.first().map_or("public", String::as_str);
             let names = [request.clone(), format!("{schema}.{request}")];
@@ -179,11 +224,20 @@ impl<'a> Tables<'a> {
                 ));
                 continue;
             };
-            self.copies().request(name);
-            self.progress.current.state.requested.insert(name.clone());
-            self.restart(name);
+            self.request(name);
         }
         Ok(())
+    }
+
+    fn request(&mut self, name: &str) {
+        self.copies().request(name);
+        self.progress
+            .current
+            .state
+            .requested
+            .insert(name.to_owned());
+        self.progress.store.note_copy(name);
+        self.restart(name);
     }
 
     pub(crate) fn finish_copy(&mut self, name: &str) {
@@ -222,7 +276,7 @@ impl<'a> Tables<'a> {
 }
 
 /// Why the stream of a published table lacks rows or changes.
-fn gap(table: &Captured, all: &[Captured], survey: &Survey) -> Option<String> {
+fn gap(table: &Captured, captured: &BTreeSet<u32>, survey: &Survey) -> Option<String> {
     let description = &table.description;
     let omits = &survey.publication.as_ref()?.omits;
     if !omits.is_empty() {
@@ -230,9 +284,11 @@ fn gap(table: &Captured, all: &[Captured], survey: &Survey) -> Option<String> {
             "the publication leaves out {omits}: set its parameter publish to the default"
         ));
     }
-    // A parent's key is not unique across inheriting tables, so they cannot share its stream.
-    let is_captured = |oid| all.iter().any(|table| table.description.oid == oid);
-    if let Some((_, heir)) = description.heirs.iter().find(|(oid, _)| !is_captured(*oid)) {
+    if let Some((_, heir)) = description
+        .heirs
+        .iter()
+        .find(|(oid, _)| !captured.contains(oid))
+    {
         return Some(format!(
             "{heir} inherits from it and has rows of its own: capture that table too"
         ));

@@ -1,7 +1,5 @@
 //! Reads the captured tables for `verify`.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use postgres_protocol::escape::escape_identifier;
@@ -9,12 +7,12 @@ use postgres_protocol::escape::escape_identifier;
 use super::Postgres;
 use super::catalog::{self, Captured};
 use super::connection::{Connection, Purpose, cells};
+use super::locks::wait_for_ddl;
 use super::pgoutput::Lsn;
 use crate::database::{Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::selection::Visibility;
 use crate::source::table::Cell;
 
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
 /// The place of the next record, because a commit can be visible before it is flushed.
 const LOG_END: &str = "SELECT
@@ -125,18 +123,4 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
         next: *next,
         running: running.to_vec(),
     })
-}
-
-/// Returns when DDL waits for the reader. All other statements on the table wait behind that.
-async fn wait_for_ddl(watcher: &mut Connection, reader: u32) -> Result<()> {
-    let sql = format!(
-        "SELECT 1 FROM pg_locks WHERE CASE WHEN NOT granted AND locktype = 'relation'
-            THEN {reader} = ANY(pg_blocking_pids(pid)) END"
-    );
-    loop {
-        tokio::time::sleep(WATCH_INTERVAL).await;
-        if !watcher.execute(&sql).await?.is_empty() {
-            return Ok(());
-        }
-    }
 }

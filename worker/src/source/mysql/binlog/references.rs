@@ -10,6 +10,8 @@ pub(crate) struct Reference {
     /// The columns of the parent.
     pub(crate) columns: Vec<String>,
     pub(crate) follows_delete: bool,
+    /// A delete of the parent updates the child.
+    pub(crate) sets_null: bool,
     pub(crate) follows_update: bool,
 }
 
@@ -35,6 +37,7 @@ pub(crate) fn parse(definition: &str, schema: &str) -> Vec<Reference> {
             parent,
             columns: columns.collect(),
             follows_delete: follows("ON DELETE CASCADE|SET"),
+            sets_null: follows("ON DELETE SET"),
             follows_update: follows("ON UPDATE CASCADE|SET"),
         })
         .filter(|reference| reference.follows_delete || reference.follows_update)

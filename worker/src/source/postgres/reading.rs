@@ -1,0 +1,51 @@
+//! What a copy by key and a copy in one piece have in common.
+
+use anyhow::Result;
+use postgres_protocol::escape::escape_literal;
+use postgres_protocol::message::backend::DataRowBody;
+
+use super::connection::Connection;
+use super::description::Description;
+use crate::source::copy::CHUNK_BYTES;
+
+/// The errors for a missing schema, table and column.
+pub(crate) const MISSING: [&str; 3] = ["3F000", "42P01", "42703"];
+
+/// Begins a transaction, with an exported snapshot or a new one.
+pub(crate) async fn begin(connection: &mut Connection, snapshot: Option<&str>) -> Result<()> {
+    // Without statistics, the planner would sort the rest of the table for each chunk.
+    const BEGIN: &str =
+        "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; SET LOCAL enable_sort = off";
+    let sql = snapshot.map_or_else(
+        || BEGIN.to_owned(),
+        |id| format!("{BEGIN}; SET TRANSACTION SNAPSHOT {}", escape_literal(id)),
+    );
+    connection.execute(&sql).await.map(drop)
+}
+
+/// The next rows of the running query, and their size. It has ended unless that exceeds [`CHUNK_BYTES`].
+pub(crate) async fn next_rows(connection: &mut Connection) -> Result<(Vec<DataRowBody>, usize)> {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    while bytes <= CHUNK_BYTES
+        && let Some(row) = connection.next_row().await?
+    {
+        bytes += row.buffer().len() + size_of::<DataRowBody>();
+        rows.push(row);
+    }
+    Ok((rows, bytes))
+}
+
+/// Whether the name still means this table, no column was added, and no file was replaced since the
+/// snapshot. `pg_relation_filenode` and `to_regclass` see the present, and `pg_class` the snapshot.
+pub(crate) async fn is_current(connection: &mut Connection, table: &Description) -> Result<bool> {
+    let sql = format!(
+        "SELECT bool_or(oid = {oid} AND oid = to_regclass({name}) AND relnatts = {columns})
+            AND bool_and(relkind <> 'r' OR relfilenode = pg_relation_filenode(oid) IS TRUE)
+        FROM pg_class WHERE oid = ANY({oids})",
+        oid = table.oid,
+        name = escape_literal(&table.qualified_name()),
+        columns = table.last_column,
+        oids = table.oids()
+    );
+    Ok(connection.execute(&sql).await? == ["t"])
+}

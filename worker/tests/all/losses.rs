@@ -277,7 +277,8 @@ async fn an_idle_source_limits_retained_wal_without_publishing() {
 #[tokio::test]
 async fn changes_that_the_database_no_longer_has_need_a_new_copy() {
     let mut broker = Broker::start().await;
-    let (database, other) = tokio::join!(Postgres::start(SCHEMA), Postgres::start(SCHEMA));
+    let (database, other) =
+        tokio::join!(Postgres::start(SCHEMA), Postgres::start_unrelated(SCHEMA));
     let (state, archive) = (postgres_state(), Archive::new());
     let source = |database: &Postgres, mode: &str| {
         let mut source = database.source(&json!(["orders"]));
@@ -417,4 +418,59 @@ async fn mysql_recovers_lost_records_from_the_binlog_or_with_a_new_copy() {
     let seen = converges(&broker, &seen, &["2|2", "4|2"]).await;
     database.sql("DELETE FROM shop.orders WHERE id = 2").await;
     converges(&broker, &seen, &["4|2"]).await;
+}
+
+/// A copy is requested after a backup. The source's `orders` has one row, which equals `1|0`.
+async fn repeats_a_lost_copy(broker: &mut Broker, source: &Value, state: &str) {
+    let mut worker = Worker::source(broker, source);
+    converges(broker, &[], &["1|0"]).await;
+    worker
+        .reports("in", |report| report["copy"].is_null())
+        .await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+    let backup = broker.copy_volume();
+    let stream = broker.events(TOPIC, 1).await[0]["stream"].clone();
+    assert_eq!(
+        worker
+            .exec(&["copy", "in", stream.as_str().unwrap()])
+            .await
+            .0,
+        0
+    );
+    worker.process.restart();
+    let truncate = [broker.events(TOPIC, 3).await.remove(1)];
+    assert!(has_copied_again(&truncate));
+
+    // Only a reader has kept the `truncate`.
+    broker.put_back(&backup, "").await;
+    converges(broker, &truncate, &["1|0"]).await;
+
+    // The topic has kept it, and the worker remembers nothing.
+    worker.process.kill();
+    broker.put_back(&backup, "").await;
+    broker.publish(TOPIC, 0, [truncate[0].to_string()]).await;
+    worker.process.restart();
+    converges(broker, &[], &["1|0"]).await;
+
+    checkpointed(broker, state).await;
+    worker.process.restart();
+    let is_idle = |report: &Value| report["log_position"].is_string() && report["copy"].is_null();
+    assert_eq!(worker.reports("in", is_idle).await["events_processed"], 0);
+}
+
+#[tokio::test]
+async fn postgres_repeats_a_copy_of_which_a_restore_has_left_the_truncate() {
+    let mut broker = Broker::start().await;
+    let database = Postgres::start(&format!("{SCHEMA}; DELETE FROM orders WHERE id > 1")).await;
+    let source = database.source(&json!(["orders"]));
+    repeats_a_lost_copy(&mut broker, &source, &postgres_state()).await;
+}
+
+#[tokio::test]
+async fn mysql_repeats_a_copy_of_which_a_restore_has_left_the_truncate() {
+    let mut broker = Broker::start().await;
+    let database =
+        Mysql::mariadb("CREATE TABLE shop.orders (id int PRIMARY KEY) SELECT 1 id, 0 total").await;
+    let source = database.source(&json!(["shop.orders"]));
+    repeats_a_lost_copy(&mut broker, &source, &state_topic("1001")).await;
 }

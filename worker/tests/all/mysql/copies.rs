@@ -259,14 +259,23 @@ async fn ddl_goes_first(case: Case<'_>) {
     ))
     .await;
     let worker = case.start();
-    let has_begun = |report: &Value| {
-        report["copy"]["rows"].as_u64() > Some(0) || report["events_processed"] != 0
-    };
-    worker.reports("in", has_begun).await;
-    case.broker.process.signal(Signal::STOP);
-    case.sql("SET lock_wait_timeout = 50; ALTER TABLE t COMMENT 'changed'")
-        .await;
-    case.broker.process.signal(Signal::CONT);
+    for attempt in 0..if is_long() { 4 } else { 1 } {
+        let has_begun = |report: &Value| {
+            let copy = &report["copy"];
+            let is_done = copy.is_null() && report["events_processed"].as_u64() > Some(0);
+            is_done || (copy["rows"].as_u64() > Some(0) && copy["waiting_for"].is_null())
+        };
+        if attempt > 0 {
+            worker
+                .reports("in", |it| it["copy"].is_null() || waits_for(it, "a retry"))
+                .await;
+        }
+        worker.reports("in", has_begun).await;
+        case.broker.process.signal(Signal::STOP);
+        case.sql("SET lock_wait_timeout = 50; ALTER TABLE t COMMENT 'changed'")
+            .await;
+        case.broker.process.signal(Signal::CONT);
+    }
     case.assert_equal(&worker, "t").await;
 }
 

@@ -1,10 +1,11 @@
 //! Rows that are added or removed without row events in the binary log.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::case::{Case, TABLE, cases, flavors, stale};
+use super::case::{Case, TABLE, cases, flavors, is_long, numbers, stale};
 use crate::support::broker::Broker;
 use crate::support::mysql::{Flavor, Mysql};
+use crate::support::worker::Worker;
 
 #[tokio::test]
 async fn a_table_with_unlogged_changes_is_copied_again_or_reported_as_stale() {
@@ -15,6 +16,9 @@ async fn a_table_with_unlogged_changes_is_copied_again_or_reported_as_stale() {
         ];
         let (broker, server) = (Broker::start().await, Mysql::start(flavor, &options).await);
         cases!(&broker, &server; ddl, harmless_ddl, new_tables, never_copies, logged_statements, foreign_keys, not_logged);
+        if is_long() {
+            cases!(&broker, &server; cascades_do_not_flood);
+        }
     }
 }
 
@@ -122,7 +126,7 @@ async fn never_copies(mut case: Case<'_>) {
 }
 
 async fn logged_statements(case: Case<'_>) {
-    let mut worker = case
+    let worker = case
         .capture(&format!("{TABLE} CREATE TABLE other LIKE t"))
         .await;
     for write in [
@@ -136,24 +140,27 @@ async fn logged_statements(case: Case<'_>) {
     assert_eq!(case.history("other").await, "");
     case.sql("SET binlog_format = STATEMENT; DELETE FROM t WHERE id = 1")
         .await;
-    assert!(
-        stale(&case.idle(&worker).await, "t")
-            .unwrap()
-            .contains("binlog_format")
-    );
-    case.request_copy(&mut worker, "t").await;
-    case.assert_equal(&worker, "t").await;
+    is_repaired(&case, &worker, "t").await;
+    assert!(worker.process.log().contains("may differ from the table"));
+}
+
+/// The source copies a stale table without being asked.
+async fn is_repaired(case: &Case<'_>, worker: &Worker, table: &str) {
+    let is_done = |report: &Value| report["stale_tables"].is_null() && report["copy"].is_null();
+    case.streamed(worker, is_done).await;
+    case.assert_equal(worker, table).await;
 }
 
 async fn foreign_keys(mut case: Case<'_>) {
-    case.config["include_tables"] = json!(["leaf", "strict"]);
+    case.config["include_tables"] = json!(["leaf", "twig", "strict"]);
     let mut worker = case
         .capture(&format!(
             "{TABLE} INSERT INTO t VALUES (2, 'b');
             CREATE TABLE middle (id int PRIMARY KEY, t int, FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE);
-            CREATE TABLE leaf (id int PRIMARY KEY, m int COMMENT 'a), b', FOREIGN KEY (m) REFERENCES middle (id) ON DELETE SET NULL ON UPDATE CASCADE);
+            CREATE TABLE leaf (id int PRIMARY KEY, m int UNIQUE COMMENT 'a), b', FOREIGN KEY (m) REFERENCES middle (id) ON DELETE SET NULL ON UPDATE CASCADE);
             CREATE TABLE strict (id int PRIMARY KEY, t int, FOREIGN KEY (t) REFERENCES t (id));
-            INSERT INTO middle VALUES (1, 1); INSERT INTO leaf VALUES (1, 1)"
+            CREATE TABLE twig (m int, FOREIGN KEY (m) REFERENCES leaf (m) ON UPDATE CASCADE);
+            INSERT INTO middle VALUES (1, 1); INSERT INTO leaf VALUES (1, 1); INSERT INTO twig VALUES (1)"
         ))
         .await;
     case.sql("UPDATE t SET v = 'c'; UPDATE middle SET t = 2; INSERT INTO middle VALUES (2, 2)")
@@ -161,12 +168,38 @@ async fn foreign_keys(mut case: Case<'_>) {
     case.assert_equal(&worker, "leaf").await;
     for change in ["UPDATE middle SET id = id + 10", "DELETE FROM t"] {
         case.sql(change).await;
-        let report = case.idle(&worker).await;
-        assert!(stale(&report, "leaf").unwrap().contains("foreign key"));
-        assert_eq!(stale(&report, "strict"), None);
-        case.request_copy(&mut worker, "leaf").await;
-        case.assert_equal(&worker, "leaf").await;
+        assert_eq!(stale(&case.idle(&worker).await, "strict"), None);
+        assert!(worker.process.log().contains("a foreign key"));
+        // The checkpoint has the planned copies.
+        assert_eq!(worker.process.terminate().await, Some(0));
+        worker.process.restart();
+        is_repaired(&case, &worker, "leaf").await;
+        case.assert_rows("twig").await;
     }
+    assert_eq!(case.history("strict").await, "");
+}
+
+async fn cascades_do_not_flood(case: Case<'_>) {
+    let mut worker = case
+        .capture(&format!(
+            "{TABLE} INSERT INTO t VALUES (2, 'b');
+            CREATE TABLE small (id int PRIMARY KEY, t int, FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE);
+            CREATE TABLE large (id int PRIMARY KEY, t int, FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE);
+            INSERT INTO small VALUES (1, 1); INSERT INTO large SELECT n, 1 + (n < 3) FROM {}",
+            numbers(1000)
+        ))
+        .await;
+    case.sql("DELETE FROM t WHERE id = 1").await;
+    let is_done = |report: &Value| stale(report, "small").is_none() && report["copy"].is_null();
+    let report = case.streamed(&worker, is_done).await;
+    case.assert_rows("small").await;
+    assert!(
+        stale(&report, "large")
+            .unwrap()
+            .contains("it is copied again at")
+    );
+    case.request_copy(&mut worker, "large").await;
+    case.assert_equal(&worker, "large").await;
 }
 
 async fn not_logged(mut case: Case<'_>) {

@@ -84,7 +84,7 @@ async fn mysql_values_are_the_same_from_a_copy_and_from_the_binlog() {
         Broker::start().await,
         Mysql::start(Flavor::Mysql, &[]).await,
     );
-    cases!(&broker, &server; types, json_has_the_text_of_the_server, hidden_key, large_row_elsewhere, limits_for_clients, two_sources, verify_ca);
+    cases!(&broker, &server; types, json_has_the_text_of_the_server, hidden_key, large_row_elsewhere, limits_for_clients, two_sources, verify_ca, first_login_without_tls);
 }
 
 #[tokio::test]
@@ -176,6 +176,16 @@ async fn json_has_the_text_of_the_server(case: Case<'_>) {
     case.sql(&insert(100)).await;
     case.assert_equal(&worker, "t").await;
     assert_eq!(case.history("t").await, "I".repeat(9) + &"i".repeat(9));
+}
+
+/// The server has not cached the password yet, so it must be sent with the server's RSA key.
+async fn first_login_without_tls(mut case: Case<'_>) {
+    case.config["user"] = json!("fresh");
+    case.config["tls"] = json!({ "mode": "disable" });
+    let user = "CREATE USER fresh IDENTIFIED WITH caching_sha2_password BY 'hunter22';
+        GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO fresh";
+    let worker = case.capture(&format!("{TABLE} {user}")).await;
+    assert_eq!(case.assert_equal(&worker, "t").await["errors_count"], 0);
 }
 
 async fn hidden_key(case: Case<'_>) {

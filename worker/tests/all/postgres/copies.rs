@@ -4,6 +4,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::cdc::{Cdc, LARGE, sorted, waits_for};
+use crate::support::postgres::PASSWORD;
 use crate::support::process::Process;
 
 fn state_topic() -> String {
@@ -183,6 +184,15 @@ async fn a_blocked_copy_reports_the_cause_while_streaming_continues() {
 
 #[tokio::test]
 async fn a_large_copy_runs_in_bounded_memory_without_blocking_statements() {
+    large_copy("ALTER TABLE t ADD PRIMARY KEY (id)").await;
+}
+
+#[tokio::test]
+async fn a_large_copy_without_a_key_runs_in_bounded_memory_without_blocking_statements() {
+    large_copy("ALTER TABLE t REPLICA IDENTITY FULL; CREATE INDEX ON t (id)").await;
+}
+
+async fn large_copy(identity: &str) {
     let is_long = std::env::var_os("RIVVEN_LONG").is_some();
     let (narrow, wide) = if is_long {
         (1_000_000, 1000)
@@ -191,10 +201,10 @@ async fn a_large_copy_runs_in_bounded_memory_without_blocking_statements() {
     };
     // The wide rows begin in the middle of a chunk, after the chunk size has adapted to narrow rows.
     let cdc = Cdc::start(&format!(
-        "CREATE TABLE t (id int PRIMARY KEY, v int, body text COMPRESSION lz4);
+        "CREATE TABLE t (id int, v int, body text COMPRESSION lz4);
         INSERT INTO t SELECT n, 0, md5(n::text) FROM generate_series(1, {narrow}) n;
         INSERT INTO t SELECT {narrow} + n, 0, repeat('x', 200000) FROM generate_series(1, {wide}) n;
-        ANALYZE t;
+        {identity}; ANALYZE t;
         CREATE TABLE stop (); CREATE TABLE waits (seconds float8)"
     ))
     .await;
@@ -244,4 +254,47 @@ async fn a_large_copy_runs_in_bounded_memory_without_blocking_statements() {
         cdc.database.published().await;
         cdc.converges("t").await;
     }
+}
+
+/// Runs `ddl` while the copy of a table without a key waits for the broker. Returns how often it began again.
+async fn alter_during_a_copy(grant: &str, ddl: &str) -> usize {
+    // The masked values make the rows too large for one read, but keep the records small.
+    let cdc = Cdc::start(&format!(
+        "CREATE TABLE t (n int, pad text COMPRESSION lz4) PARTITION BY LIST ((n % 2));
+        CREATE TABLE even PARTITION OF t FOR VALUES IN (0) WITH (fillfactor = 10);
+        CREATE TABLE odd PARTITION OF t DEFAULT;
+        ALTER TABLE t REPLICA IDENTITY FULL; ALTER TABLE even REPLICA IDENTITY FULL; ALTER TABLE odd REPLICA IDENTITY FULL;
+        INSERT INTO t SELECT n, repeat('x', CASE WHEN n > 200 THEN 20000 END) FROM generate_series(1, 3000) n;
+        CREATE PUBLICATION rivven_pub FOR TABLE t WITH (publish_via_partition_root);
+        CREATE USER reader REPLICATION PASSWORD $q${PASSWORD}$q$; GRANT {grant} ON t TO reader"
+    ))
+    .await;
+    let tables = json!([{ "table": "t", "column_masks": { "pad": "*" } }]);
+    let worker = cdc.worker(&tables, &json!({ "user": "reader" }));
+    worker.process.logs("copying the rows").await;
+    worker.processed("in", 1).await;
+    cdc.broker.process.signal(Signal::STOP);
+    cdc.database.sql(&format!(
+        "SET lock_timeout = '10s'; DELETE FROM t WHERE n IN (1, 2990); {ddl}"
+    ));
+    cdc.broker.process.signal(Signal::CONT);
+    cdc.database.published().await;
+    cdc.converges_to("t", "SELECT n, '*' AS pad FROM t").await;
+    cdc.count("t", "truncate").await
+}
+
+#[tokio::test]
+async fn ddl_does_not_wait_for_a_copy_without_a_key() {
+    let ddl = "ALTER TABLE t ADD added int; UPDATE t SET n = -n WHERE n IN (2, 2999)";
+    assert_eq!(alter_during_a_copy("SELECT", ddl).await, 0);
+}
+
+#[tokio::test]
+async fn a_copy_without_a_key_begins_again_after_a_rewrite() {
+    alter_during_a_copy("SELECT", "ALTER TABLE t ALTER pad TYPE varchar(20000)").await;
+}
+
+#[tokio::test]
+async fn a_copy_without_a_key_gives_way_to_ddl_if_it_needs_one_query() {
+    alter_during_a_copy("SELECT (n, pad)", "ALTER TABLE t ADD CHECK (true)").await;
 }

@@ -11,6 +11,8 @@ const PARTS: &str = "CREATE TABLE @ (id int PRIMARY KEY, v text) PARTITION BY RA
     CREATE TABLE @_0 PARTITION OF @ FOR VALUES FROM (0) TO (10);
     CREATE TABLE @_1 PARTITION OF @ FOR VALUES FROM (10) TO (20);
     INSERT INTO @ SELECT n, n FROM generate_series(8, 11) n;";
+const ENUM: &str = "CREATE TYPE @_e AS ENUM ('a'); CREATE TABLE @ (id int PRIMARY KEY, v @_e);
+    INSERT INTO @ SELECT generate_series(8, 11), 'a';";
 
 /// Name, table and statements. `@` stands for the table.
 const INVALIDATING: &[(&str, &str, &str)] = &[
@@ -25,6 +27,9 @@ const INVALIDATING: &[(&str, &str, &str)] = &[
     ("brief", PLAIN, "ALTER TABLE @ ADD w int; UPDATE @ SET w = 1; ALTER TABLE @ RENAME w TO x"),
     ("readd", PLAIN, "ALTER TABLE @ DROP v; ALTER TABLE @ ADD v text"),
     ("rekey", PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (v); DELETE FROM @ WHERE id = 8"),
+    ("label", ENUM, "ALTER TYPE @_e RENAME VALUE 'a' TO 'b'"),
+    ("relabel", ENUM, "ALTER TYPE @_e RENAME VALUE 'a' TO 'b'; UPDATE @ SET v = v; ALTER TYPE @_e RENAME VALUE 'b' TO 'a'"),
+    ("typo", ENUM, "ALTER TYPE @_e ADD VALUE 'x'; COMMIT; BEGIN; UPDATE @ SET v = 'x'; ALTER TYPE @_e RENAME VALUE 'x' TO 'y'"),
     ("empty", PARTS, "TRUNCATE @_0"),
     ("drop", PARTS, "DROP TABLE @_0"),
     ("detach", PARTS, "ALTER TABLE @ DETACH PARTITION @_0; DELETE FROM @_0 WHERE id = 8;
@@ -49,6 +54,11 @@ const HARMLESS: &[(&str, &str, &str)] = &[
         "grow",
         PARTS,
         "CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (20)",
+    ),
+    (
+        "extend",
+        ENUM,
+        "ALTER TYPE @_e ADD VALUE 'b'; COMMIT; BEGIN; UPDATE @ SET v = 'b'",
     ),
     ("whole", PARTS, "TRUNCATE @; INSERT INTO @ VALUES (1)"),
 ];
@@ -227,6 +237,82 @@ async fn a_table_renamed_while_the_worker_is_stopped_is_copied_under_its_new_nam
     cdc.database.published().await;
     assert_eq!(worker.process.terminate().await, Some(0));
     cdc.database.sql("ALTER TABLE t RENAME TO u");
-    let _worker = cdc.worker(&json!(["u"]), &json!({}));
+    let mut worker = cdc.worker(&json!(["u"]), &json!({}));
     cdc.converges("u").await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+    cdc.database
+        .sql("ALTER TABLE u RENAME TO w; DELETE FROM w WHERE id = 8");
+    let _worker = cdc.worker(&json!([]), &json!({}));
+    cdc.converges("w").await;
+}
+
+#[tokio::test]
+async fn a_change_of_a_nested_type_causes_a_copy() {
+    let cdc = Cdc::start(
+        "CREATE TYPE e AS ENUM ('a'); CREATE TYPE e_range AS RANGE (subtype = e); CREATE DOMAIN d AS e_multirange;
+        CREATE TYPE pair AS (d d, n int); CREATE TABLE t (id int PRIMARY KEY, v pair[]);
+        INSERT INTO t VALUES (1, ARRAY[('{[a,a]}', 1)::pair])",
+    )
+    .await;
+    let _worker = cdc.worker(&json!(["t"]), &json!({}));
+    cdc.database.published().await;
+    for change in [
+        "e RENAME VALUE 'a' TO 'b'",
+        "pair DROP ATTRIBUTE n, ADD ATTRIBUTE n int",
+    ] {
+        cdc.database.sql(&format!("ALTER TYPE {change}"));
+        cdc.converges_to("t", "SELECT id, v::text FROM t").await;
+    }
+}
+
+#[tokio::test]
+async fn the_topic_of_a_table_has_the_rows_of_those_that_inherit_from_it() {
+    let cdc = Cdc::start(
+        "CREATE TABLE t (id int PRIMARY KEY, v text, masked text); INSERT INTO t VALUES (1, 'parent');
+        CREATE TABLE child (own text DEFAULT 'private', PRIMARY KEY (id)) INHERITS (t);
+        INSERT INTO child VALUES (1, 'same key', 'private')",
+    )
+    .await;
+    let tables = json!([{ "table": "t", "column_masks": { "masked": "*" } }]);
+    let mut worker = cdc.worker(&tables, &json!({}));
+    let step = async |sql: &str, columns: &str| {
+        cdc.database.sql(sql);
+        let query = format!("SELECT id, '*' AS masked, {columns} FROM t");
+        cdc.converges_to("t", &query).await;
+    };
+    step("", "v").await;
+    step(
+        "INSERT INTO child VALUES (2, 'b', 'private'); UPDATE t SET v = v || '!'",
+        "v",
+    )
+    .await;
+    assert_eq!(worker.reports("in", |_| true).await["errors_count"], 0);
+
+    // Publishing it without a key would make this update fail.
+    cdc.database
+        .sql("CREATE TABLE leaf () INHERITS (child); INSERT INTO leaf VALUES (3)");
+    is_stale(&worker, "public.leaf", "has no primary key").await;
+    step(
+        "UPDATE leaf SET v = 'c'; ALTER TABLE leaf ADD PRIMARY KEY (id)",
+        "v",
+    )
+    .await;
+    step("ALTER TABLE t ADD w int; UPDATE t SET w = id", "v, w").await;
+    step("UPDATE t SET w = -id", "v, w").await;
+    step("ALTER TABLE leaf NO INHERIT child", "v, w").await;
+    step(
+        "INSERT INTO leaf VALUES (4); DELETE FROM t WHERE id = 2",
+        "v, w",
+    )
+    .await;
+    let (code, text) = worker.exec(&["verify", "in"]).await;
+    assert!(code == 0 && text.contains("public.child: equal"), "{text}");
+
+    assert_eq!(worker.process.terminate().await, Some(0));
+    assert_eq!(worker.exec(&["copy", "in", "public.child"]).await.0, 0);
+    cdc.database
+        .sql("DROP TABLE child; ALTER TABLE leaf INHERIT t");
+    worker.process.restart();
+    step("", "v, w").await;
+    assert!(!json!(cdc.events("t").await).to_string().contains("private"));
 }

@@ -7,8 +7,8 @@ use super::copies::hold;
 use crate::support::broker::Broker;
 use crate::support::cdc::{Cdc, is_stale, waits_for};
 use crate::support::certificate::Certificate;
-use crate::support::postgres::{PASSWORD, Postgres, default_programs};
-use crate::support::process::{program, until};
+use crate::support::postgres::{PASSWORD, Postgres, default_programs, programs_of_18};
+use crate::support::process::until;
 use crate::support::worker::Worker;
 
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a');";
@@ -152,13 +152,9 @@ async fn version_18_is_captured_with_a_failover_slot_without_breaking_updates() 
         generated("virtual", "VIRTUAL"),
     ]
     .concat();
-    let programs = program(
-        "RIVVEN_POSTGRES_18",
-        "/var/cache/rivven-operator/postgres-18/bin",
-    );
     let cdc = Cdc {
         broker: Broker::start().await,
-        database: Postgres::start_with(programs, Certificate::new(), &schema).await,
+        database: Postgres::start_with(programs_of_18(), Certificate::new(), &schema).await,
     };
     let database = &cdc.database;
     for table in ["stored", "virtual"] {
@@ -198,4 +194,52 @@ async fn version_18_is_captured_with_a_failover_slot_without_breaking_updates() 
     database
         .wait_for("bool_and(failover) FROM pg_replication_slots")
         .await;
+}
+
+#[tokio::test]
+async fn version_18_fails_over_to_a_standby_without_a_new_copy() {
+    let schema =
+        format!("{TABLE} CREATE TABLE keyless (v int); ALTER TABLE keyless REPLICA IDENTITY FULL");
+    let mut cdc = Cdc {
+        broker: Broker::start().await,
+        database: Postgres::start_with(programs_of_18(), Certificate::new(), &schema).await,
+    };
+    let standby = cdc.database.start_standby().await;
+    cdc.database.set("synchronized_standby_slots = 'standby'");
+    let worker = cdc.worker(
+        &json!(["t", "keyless"]),
+        &json!({ "replay_window_secs": 2 }),
+    );
+    cdc.database.published().await;
+    // A standby keeps the slot only once that has moved past what the standby no longer has.
+    let is_ready = "SELECT synced AND NOT temporary FROM pg_replication_slots";
+    until("the slot on the standby", async || {
+        cdc.database.sql("INSERT INTO keyless VALUES (1)");
+        cdc.database.sql("SELECT pg_log_standby_snapshot()");
+        (standby.sql(is_ready) == "t").then_some(())
+    })
+    .await;
+    // The standby must also accept the odd positions that the source confirms.
+    standby
+        .wait_for("(confirmed_flush_lsn - '0/0') % 2 = 1 FROM pg_replication_slots")
+        .await;
+    cdc.database.published().await;
+
+    // Only the new primary can send these changes.
+    worker.process.signal(Signal::STOP);
+    cdc.database.sql(
+        "SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE failover",
+    );
+    cdc.database
+        .sql("INSERT INTO t VALUES (2, 'unread'); INSERT INTO keyless VALUES (2)");
+    standby.wait_for("count(*) = 2 FROM t").await;
+    cdc.database = standby.replace(cdc.database).await;
+    worker.process.signal(Signal::CONT);
+    cdc.database
+        .sql("UPDATE t SET v = 'new' WHERE id = 1; INSERT INTO keyless VALUES (3)");
+    cdc.database.published().await;
+    for table in ["t", "keyless"] {
+        cdc.converges(table).await;
+        assert_eq!(cdc.count(table, "truncate").await, 0);
+    }
 }

@@ -81,11 +81,14 @@ impl Cdc {
         };
         let expected = texts(rows);
         until(&format!("the rows of {table}"), async || {
-            let events = self.events(table).await;
+            let mut events = self.events(table).await;
+            // The topic also has the streams of inheriting tables.
+            events.sort_by_cached_key(|event| event["stream"].to_string());
+            let streams = || events.chunk_by(|a, b| a["stream"] == b["stream"]);
             // Only a key makes a repeated change harmless.
             let has_key = events.iter().any(|event| !event["key"].is_null());
-            let is_right = texts(replay(sorted(&events))) == expected
-                && (!has_key || texts(replay(&events)) == expected);
+            let is_right = texts(streams().map(sorted).flat_map(replay).collect()) == expected
+                && (!has_key || texts(streams().flat_map(replay).collect()) == expected);
             is_right.then_some(())
         })
         .await;
@@ -106,6 +109,12 @@ pub(crate) fn sorted(events: &[Value]) -> Vec<&Value> {
     sorted.into_values().collect()
 }
 
+/// A column that a row has never had is NULL.
+fn matches(row: &Row, old: &Row) -> bool {
+    old.iter()
+        .all(|(column, value)| row.get(column).unwrap_or(&Value::Null) == value)
+}
+
 fn replay<'a>(events: impl IntoIterator<Item = &'a Value>) -> Vec<Row> {
     let (mut keyed, mut keyless) = (BTreeMap::<_, Row>::new(), Vec::new());
     for event in events {
@@ -124,7 +133,10 @@ fn replay<'a>(events: impl IntoIterator<Item = &'a Value>) -> Vec<Row> {
             (Some(key), Some(new)) => keyed.entry(key).or_default().extend(new.clone()),
             (Some(key), None) => drop(keyed.remove(key)),
             (None, _) => {
-                if let Some(index) = keyless.iter().position(|row| Some(row) == old) {
+                if let Some(index) = keyless
+                    .iter()
+                    .position(|row| old.is_some_and(|old| matches(row, old)))
+                {
                     keyless.swap_remove(index);
                 }
                 keyless.extend(new.cloned());

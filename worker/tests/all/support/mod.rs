@@ -15,4 +15,5 @@ pub(crate) mod relay;
 pub(crate) mod replay;
 pub(crate) mod search;
 pub(crate) mod stand_in;
+mod template;
 pub(crate) mod worker;

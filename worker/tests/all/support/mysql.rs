@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 
 use super::certificate::Certificate;
 use super::process::{Process, address, data_directory, output, program, until};
+use super::template;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Flavor {
@@ -36,12 +36,22 @@ impl Flavor {
         }
     }
 
-    fn command(self, data: &Path) -> Command {
-        let prefix = self.prefix();
-        let mut command = Command::new(prefix.join(match self {
+    fn server(self) -> PathBuf {
+        self.prefix().join(match self {
             Self::Mysql => "mysqld",
             Self::Mariadb => "sbin/mariadbd",
-        }));
+        })
+    }
+
+    fn command(self, data: &Path) -> Command {
+        let prefix = self.prefix();
+        // The server of a newer Debian comes with its C library, which needs its own loader.
+        let loader = prefix.join("lib/x86_64-linux-gnu/ld-linux-x86-64.so.2");
+        let mut command = Command::new(self.server());
+        if loader.exists() {
+            command = Command::new(loader);
+            command.arg(self.server());
+        }
         command.args(["--no-defaults", "--user=root", "--innodb-use-native-aio=0"]);
         command.arg(format!("--datadir={}", data.display()));
         match self {
@@ -89,36 +99,19 @@ fn install_mariadb(data: &Path) {
     );
 }
 
-/// Copies an empty data folder that is kept in the build folder, because MySQL takes many seconds
-/// to create one.
 fn install_mysql(data: &Path, options: &[&str]) {
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _guard = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     // The only option that cannot change after the first start.
     let case = options.iter().find(|option| option.contains("lower-case"));
-    let size = Flavor::Mysql
-        .prefix()
-        .join("mysqld")
-        .metadata()
-        .unwrap()
-        .len();
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let template = folder.join(format!("mysql-{size}{}", case.unwrap_or(&"")));
-    if !template.exists() {
-        std::fs::create_dir_all(folder).unwrap();
-        let new = TempDir::new_in(folder).unwrap();
-        let mut command = Flavor::Mysql.command(new.path());
+    template::fill(data, &Flavor::Mysql.server(), case.unwrap_or(&""), || {
+        let mut command = Flavor::Mysql.command(data);
         output(
             command
                 .args(case)
                 .args(["--initialize-insecure", "--auto-generate-certs=OFF"]),
         );
         // Each server creates its own UUID.
-        std::fs::remove_file(new.path().join("auto.cnf")).unwrap();
-        // Fails if another process was faster.
-        let _ = std::fs::rename(&new, &template);
-    }
-    output(Command::new("cp").arg("-rT").arg(template).arg(data));
+        std::fs::remove_file(data.join("auto.cnf")).unwrap();
+    });
 }
 
 impl Mysql {
@@ -142,7 +135,9 @@ impl Mysql {
             command.args(["--mysqlx=OFF", "--sync-binlog=0"]);
             command.args(["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]);
         } else {
-            install_mariadb(data.path());
+            template::fill(data.path(), &flavor.server(), "", || {
+                install_mariadb(data.path());
+            });
             command.arg("--binlog-format=ROW");
         }
         certificate.write(data.path());

@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::certificate::Certificate;
-use super::process::{Process, address, data_directory, output, until};
+use super::process::{Process, address, data_directory, output, program, until};
+use super::template;
 
 /// Workers get the password in an environment variable, escaped as the operator escapes it.
 pub(crate) const PASSWORD: &str = r#"s3"c'r${e}t@:/?%41"#;
@@ -49,6 +50,30 @@ pub(crate) fn default_programs() -> PathBuf {
     std::env::var_os("RIVVEN_POSTGRES").map_or_else(newest, PathBuf::from)
 }
 
+pub(crate) fn programs_of_18() -> PathBuf {
+    program(
+        "RIVVEN_POSTGRES_18",
+        "/var/cache/rivven-operator/postgres-18/bin",
+    )
+}
+
+fn empty_folder() -> TempDir {
+    let data = data_directory();
+    chown(&data, Some(user()), None).unwrap();
+    std::fs::set_permissions(&data, Permissions::from_mode(0o700)).unwrap();
+    data
+}
+
+fn initialize(programs: &Path, data: &Path) {
+    let options = [
+        "-Upostgres",
+        "-EUTF8",
+        "--no-sync",
+        "--auth-host=scram-sha-256",
+    ];
+    output(command(programs.join("initdb")).args(options).arg(data));
+}
+
 fn command(program: PathBuf) -> Command {
     let mut command = Command::new(program);
     command.uid(user()).current_dir("/").env_clear();
@@ -65,18 +90,71 @@ impl Postgres {
         certificate: Certificate,
         schema: &str,
     ) -> Self {
-        let (data, address) = (data_directory(), address());
-        chown(&data, Some(user()), None).unwrap();
-        output(
-            command(programs.join("initdb"))
-                .args([
-                    "-Upostgres",
-                    "-EUTF8",
-                    "--no-sync",
-                    "--auth-host=scram-sha-256",
-                ])
-                .arg(data.path()),
+        let data = empty_folder();
+        let create = || initialize(&programs, data.path());
+        template::fill(data.path(), &programs.join("postgres"), "", create);
+        Self::run(programs, certificate, data).await.with(schema)
+    }
+
+    /// Starts a server with a system identifier of its own. All others have that of their template.
+    pub(crate) async fn start_unrelated(schema: &str) -> Self {
+        let (programs, data) = (default_programs(), empty_folder());
+        initialize(&programs, data.path());
+        Self::run(programs, Certificate::new(), data)
+            .await
+            .with(schema)
+    }
+
+    /// Starts a standby that synchronizes failover slots. Its own slot is `standby`.
+    pub(crate) async fn start_standby(&self) -> Self {
+        let data = empty_folder();
+        let primary = format!(
+            "host={} port={} user=postgres dbname=postgres",
+            self.data.path().display(),
+            self.address.port()
         );
+        let mut backup = command(self.programs.join("pg_basebackup"));
+        backup.args(["--write-recovery-conf", "--create-slot", "--slot=standby"]);
+        backup.args(["--checkpoint=fast", "--no-sync", "-d", &primary, "-D"]);
+        output(backup.arg(data.path()));
+        let standby = Self::run(self.programs.clone(), Certificate::new(), data).await;
+        standby.set("hot_standby_feedback = on");
+        standby.set("sync_replication_slots = on");
+        standby
+    }
+
+    pub(crate) fn set(&self, setting: &str) {
+        self.sql(&format!("ALTER SYSTEM SET {setting}"));
+        self.sql("SELECT pg_reload_conf()");
+    }
+
+    /// Promotes this standby, and moves it to the address of the primary, which is killed.
+    pub(crate) async fn replace(mut self, primary: Self) -> Self {
+        let address = primary.address;
+        drop(primary);
+        self.wait_for("pg_promote()").await;
+        self.process.signal(Signal::INT);
+        assert_eq!(self.process.exit_code().await, Some(0));
+        Self::run_at(address, self.programs, self.certificate, self.data).await
+    }
+
+    fn with(self, schema: &str) -> Self {
+        self.sql(&format!(
+            "ALTER USER postgres PASSWORD $q${PASSWORD}$q$; {schema}"
+        ));
+        self
+    }
+
+    async fn run(programs: PathBuf, certificate: Certificate, data: TempDir) -> Self {
+        Self::run_at(address(), programs, certificate, data).await
+    }
+
+    async fn run_at(
+        address: SocketAddr,
+        programs: PathBuf,
+        certificate: Certificate,
+        data: TempDir,
+    ) -> Self {
         for path in certificate.write(data.path()) {
             chown(&path, Some(user()), None).unwrap();
             std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
@@ -102,9 +180,6 @@ impl Postgres {
             programs,
         };
         postgres.wait_for("true").await;
-        postgres.sql(&format!(
-            "ALTER USER postgres PASSWORD $q${PASSWORD}$q$; {schema}"
-        ));
         postgres
     }
 
@@ -155,7 +230,7 @@ impl Postgres {
     pub(crate) async fn published(&self) {
         let end = self.sql("SELECT pg_current_wal_flush_lsn()");
         self.wait_for(&format!(
-            "bool_or(replay_lsn >= '{end}') FROM pg_stat_replication"
+            "bool_or(replay_lsn >= '{end}') FROM pg_stat_replication WHERE application_name <> 'walreceiver'"
         ))
         .await;
     }

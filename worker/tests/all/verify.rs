@@ -202,11 +202,21 @@ async fn a_source_that_is_behind_is_reported(database: &Postgres, worker: &Worke
     let mut lock = lock.stderr(Stdio::null()).spawn().unwrap();
     let sleeper = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     database.wait_for(&format!("count(*) = 1 {sleeper}")).await;
-    let parts = ["visits: not compared", "lock timeout"];
+    // Newer servers cannot even list the published tables meanwhile.
+    let mut list = database.psql("SET lock_timeout = 100; TABLE pg_publication_tables");
+    let can_list = list.output().unwrap().status.success();
+    let or_locked = |part| {
+        if can_list {
+            part
+        } else {
+            "has locked a published table"
+        }
+    };
+    let parts = ["visits: not compared", "lock timeout"].map(or_locked);
     expect(worker, &["visits"], 2, &parts).await;
     worker.exec(&["copy", "in", "public.visits"]).await;
     worker.reports("in", |it| it["copy"].is_object()).await;
-    let parts = ["a copy of public.visits is still running"];
+    let parts = ["a copy of public.visits is still running"].map(or_locked);
     expect(worker, &["visits", "--timeout-secs", "1"], 2, &parts).await;
     database.sql(&format!("SELECT pg_terminate_backend(pid) {sleeper}"));
     lock.wait().unwrap();

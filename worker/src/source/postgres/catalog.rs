@@ -198,6 +198,28 @@ pub(crate) async fn captured(
     Ok(survey.tables)
 }
 
+/// Like [`captured`], but fails if a table stays locked. Newer servers lock all tables of a publication
+/// to list them.
+pub(crate) async fn captured_unless_locked(
+    connection: &mut Connection,
+    config: &Config,
+    selection: &Selection,
+) -> Result<Vec<Captured>> {
+    for _ in 0..10 {
+        match Survey::take(connection, config, selection, &Known::new()).await {
+            Err(error) if code(&error) == LOCKED => {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            result => {
+                let survey = result?;
+                survey.require_tables()?;
+                return Ok(survey.tables);
+            }
+        }
+    }
+    bail!("another session has locked a published table: try again after the migration")
+}
+
 /// Checks the selection against the database, and adds the tables that are required at startup to the
 /// publication. Also returns their OIDs.
 pub(crate) async fn prepare(

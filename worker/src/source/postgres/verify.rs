@@ -23,7 +23,8 @@ const LOG_END: &str = "SELECT
 impl Database for Postgres {
     async fn tables(&self) -> Result<Vec<Table>> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-        let captured = catalog::captured(&mut connection, &self.config, &self.selection).await?;
+        let captured =
+            catalog::captured_unless_locked(&mut connection, &self.config, &self.selection).await?;
         let sql = "SELECT oid FROM pg_class WHERE relreplident = 'f'";
         let full = connection.execute(sql).await?;
         connection.close().await?;

@@ -312,8 +312,8 @@ reasons! {
 
     /// This broker version does not support access rules.
     NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
-    /// The cluster does not authenticate clients, so access rules have no effect.
-    AuthenticationOff => "Set `auth.enabled` of the RivvenCluster.",
+    /// The cluster does not check logins, so users and access rules have no effect.
+    AuthenticationOff => "Set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`.",
     /// The access rules are not in the brokers' ConfigMap yet.
     AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
     /// The access rules of all topics do not fit into the cluster's ConfigMap or Secret. The largest rule

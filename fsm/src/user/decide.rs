@@ -150,6 +150,15 @@ fn by_proxy(observed: &Observation) -> Decision<Step> {
             Decision::waiting(Kind::User, recorded, changing(observed), cause)
         }
         (Cluster::Ready { .. }, Some(cause)) => waiting(observed, cause),
+        // A user that is created together with its cluster does not go back to Pending.
+        (cluster @ Cluster::NotReady { .. }, _) if recorded == Some(Phase::Provisioning) => {
+            Decision::waiting(
+                Kind::User,
+                recorded,
+                Phase::Provisioning,
+                cluster.standing("users"),
+            )
+        }
         (cluster, _) => waiting(observed, cluster.standing("users")),
     }
 }

@@ -66,7 +66,6 @@ pub(crate) fn in_advance() {
         let _ = minio();
         let _ = mariadb();
         let _ = mysql();
-        let _ = newest_postgres();
         let _ = connect();
     });
 }
@@ -249,6 +248,14 @@ pub(crate) fn mariadb() -> Result<PathBuf> {
         "mariadb",
         &["mariadb-server-core", "liburing2", aio, "libnuma1"],
     )
+}
+
+/// The MariaDB of Debian 13, whose log differs from that of version 10.
+pub(crate) fn newest_mariadb() -> Result<PathBuf> {
+    let root = paths::cache()?.join("mariadb-11");
+    let script = program("sh").arg(paths::root().join("worker/tests/newest-mariadb.sh"));
+    step("unpacking MariaDB 11", || script.arg(&root).quiet())?;
+    Ok(root)
 }
 
 /// MySQL, for the tests of the worker.

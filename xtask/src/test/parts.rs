@@ -122,8 +122,16 @@ pub(super) const PARTS: &[Part] = &[
 pub(super) const LONG_PARTS: &[Part] = &[
     ("newest PostgreSQL", |show| {
         install_for_worker()?;
-        let run = worker_tests()?.run().args(["postgres", "generated::"]);
+        let run = worker_tests()?
+            .run()
+            .args(["postgres", "generated::", "losses::"]);
         let run = run.env("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
+        count(with_test_output(run), show)
+    }),
+    ("newest MariaDB", |show| {
+        install_for_worker()?;
+        let run = worker_tests()?.run().args(["mysql", "mariadb"]);
+        let run = run.env("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
         count(with_test_output(run), show)
     }),
     ("benchmark of sources", |_| benchmark().map(|()| ONE)),
@@ -139,16 +147,11 @@ pub(super) const LONG_PARTS: &[Part] = &[
 fn install_for_worker() -> Result<()> {
     tools::packages()?;
     tools::for_pipelines()?;
-    for install in [
-        tools::broker,
-        tools::connect,
-        tools::mariadb,
-        tools::mysql,
-        tools::newest_postgres,
-    ] {
+    for install in [tools::broker, tools::connect, tools::mariadb, tools::mysql] {
         install()?;
     }
     if level::is_long() {
+        tools::newest_postgres()?;
         tools::for_sinks()?;
     }
     Ok(())

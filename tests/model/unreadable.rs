@@ -102,7 +102,11 @@ async fn an_unreadable_namespace_is_reported_and_does_not_block_the_others() {
 
     world.sim.lose("team-b", false);
     until(&world, "it is served again", |_| phase("team-b") == "Ready").await;
-    assert_eq!(world.health.unreadable(), [""; 0]);
+    // Each kind's watch has its own back-off, and the cluster does not need all of them.
+    until(&world, "every kind is watched again", |_| {
+        world.health.unreadable().is_empty()
+    })
+    .await;
     assert!(!world.scrape().contains("rivven_operator_blind{"));
 }
 

@@ -7,7 +7,11 @@ use std::path::Path;
 use rivven_fsm::Reason;
 
 /// Reasons that this crate does not use, and why they exist.
-const RESERVED: [(Reason, &str); 2] = [
+const RESERVED: [(Reason, &str); 3] = [
+    (
+        Reason::NameNotAllowed,
+        "reported where the names of other namespaces are checked, before a decision",
+    ),
     (
         Reason::NameTooLong,
         "reported where specs are read, before a decision",

@@ -1,4 +1,4 @@
-# Writes numbered records for a while, reads all back, and tells what was acknowledged and is not there.
+# Writes numbered records until SIGTERM, reads them back, and reports the acknowledged ones that are missing.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -13,7 +13,7 @@ spec:
         - --bootstrap=rivven-clustered-0.rivven-clustered-headless:9292,rivven-clustered-1.rivven-clustered-headless:9292,rivven-clustered-2.rivven-clustered-headless:9292
         - --topic=payments
         - --partitions=6
-        - --duration=60s
+        - --duration=30m
         - --limit=1s
       securityContext:
         runAsNonRoot: true

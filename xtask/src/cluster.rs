@@ -212,8 +212,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills the first container of a pod with SIGKILL.
-    pub(crate) fn kill(self, pod: &str) -> Result<()> {
+    /// Sends a signal to the first container of a pod.
+    pub(crate) fn kill(self, pod: &str, signal: &str) -> Result<()> {
         let id = self.kubectl().args([
             "get",
             "pod",
@@ -221,7 +221,9 @@ impl Cluster {
             "-o",
             "jsonpath={.status.containerStatuses[0].containerID}",
         ]);
-        self.script("kill.sh")?.arg(id.read()?.trim()).quiet()
+        self.script("kill.sh")?
+            .args([id.read()?.trim(), signal])
+            .quiet()
     }
 
     /// Starts the volume provisioner, which runs beside the cluster until `down`.

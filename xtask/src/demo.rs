@@ -30,7 +30,6 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
             return pipeline();
         };
         quick_start::FLOW.run(CLUSTER)?;
-        quick_start::LOSS.run(CLUSTER)?;
         built
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

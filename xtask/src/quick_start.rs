@@ -28,7 +28,7 @@ pub(crate) const FLOW: Section = Section {
     heading: "Watch records flow",
     prints: "order_id",
 };
-pub(crate) const LOSS: Section = Section {
+const LOSS: Section = Section {
     page: TUTORIAL,
     heading: "Lose a disk on purpose",
     prints: r#": "keep-me""#,

@@ -61,7 +61,7 @@ pub(super) fn run() -> Result<()> {
     change("a fourth broker joins", &json!({ "replicas": 4 }))?;
     change("the volumes grow", &json!({ "storage": { "size": "2Gi" } }))?;
     println!("==> {KILLED} is killed (SIGKILL)");
-    CLUSTER.kill(KILLED)?;
+    CLUSTER.kill(KILLED, "SIGKILL")?;
     wait(OBJECT, "{.status.phase}=Degraded")?;
     wait(OBJECT, "{.status.phase}=Ready")?;
     report()?;
@@ -105,12 +105,11 @@ fn change(what: &str, spec: &Value) -> Result<()> {
     wait(OBJECT, "{.status.reason}=AsWanted")
 }
 
-/// Waits for the producer, which reads all of its records back.
+/// Stops the producer, which then reads all of its records back.
 fn report() -> Result<()> {
-    let phase = kubectl(&["get", "pod/producer", "--output=jsonpath={.status.phase}"])?;
-    if phase.trim() != "Running" {
-        println!("    on this machine, the producer ended before the last step");
-    }
+    CLUSTER
+        .kill("producer", "SIGTERM")
+        .context("the producer ended before the last step")?;
     wait(
         "pod/producer",
         "{.status.containerStatuses[0].state.terminated.reason}",
@@ -121,6 +120,7 @@ fn report() -> Result<()> {
         "==> {} records acknowledged, {} of them lost; the longest a partition was silent: {} ms",
         report["acknowledged"], report["lost"], report["partition_ms"]
     );
+    ensure!(report["acknowledged"] != 0, "no record was acknowledged");
     ensure!(report["lost"] == 0, "records were lost");
     Ok(())
 }

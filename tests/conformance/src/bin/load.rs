@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::Result;
 use clap::Parser;
 use rivven_conformance::load::{Options, run, verify_file};
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Parser)]
 #[command(about)]
@@ -22,7 +25,10 @@ async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let report = match &arguments.verify_only {
         Some(acks) => verify_file(&arguments.options, acks).await?,
-        None => run(&arguments.options).await?,
+        None => {
+            stop_on_sigterm(&arguments.options)?;
+            run(&arguments.options).await?
+        }
     };
     println!("{}", serde_json::to_string_pretty(&report)?);
     Ok(if report.lost > 0 {
@@ -30,4 +36,15 @@ async fn main() -> Result<ExitCode> {
     } else {
         ExitCode::SUCCESS
     })
+}
+
+/// SIGTERM only ends the producing, so that the records are still read back.
+fn stop_on_sigterm(options: &Options) -> Result<()> {
+    let mut sigterm = signal(SignalKind::terminate())?;
+    let stop = Arc::clone(&options.stop);
+    tokio::spawn(async move {
+        sigterm.recv().await;
+        stop.store(true, Ordering::Relaxed);
+    });
+    Ok(())
 }

@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 /// The chart values that let an annotation trigger a panic in the operator.
 pub const PANICS: &str = "extraEnv[0].name=RIVVEN_TEST_PANICS,extraEnv[0].value=on";
 
+/// How many changes a median is taken from.
+const SAMPLES: usize = 50;
+
 pub async fn delays_nobody(quiet: &Place, clusters: usize) -> Result<()> {
     let before = latency(quiet, clusters, 100).await?;
     let team = create().await?;
@@ -25,7 +28,7 @@ pub async fn delays_nobody(quiet: &Place, clusters: usize) -> Result<()> {
     let without = (before + latency(quiet, clusters, 102).await?) / 2;
     let ratio = beside.div_duration_f64(without);
     println!(
-        "a change of each of {clusters} clusters, median: {without:.2?} without hostile objects, {beside:.2?} with them, ratio {ratio:.2}; the operator had up to {} KiB",
+        "{SAMPLES} changes of {clusters} clusters, median: {without:.2?} without hostile objects, {beside:.2?} with them, ratio {ratio:.2}; the operator had up to {} KiB",
         operator::peak_kib()?
     );
     ensure!(ratio <= 2.0, "ratio {ratio:.2}");
@@ -66,10 +69,13 @@ async fn last_exit(place: &Place) -> Result<Option<i32>> {
 }
 
 /// The median time from a change to its `status.observedGeneration`.
-async fn latency(quiet: &Place, clusters: usize, seconds: u32) -> Result<Duration> {
+async fn latency(quiet: &Place, clusters: usize, seconds: usize) -> Result<Duration> {
     let (api, mut took) = (quiet.api::<RivvenCluster>(), Vec::new());
-    let patch = Patch::Merge(json!({ "spec": { "minReadySeconds": seconds } }));
-    for name in (0..clusters).map(|nth| format!("c{nth}")) {
+    for nth in 0..SAMPLES {
+        let name = format!("c{}", nth % clusters);
+        // Alternate the value, so that each round changes the spec.
+        let seconds = seconds + 10 * (nth / clusters % 2);
+        let patch = Patch::Merge(json!({ "spec": { "minReadySeconds": seconds } }));
         let began = Instant::now();
         let generation = api
             .patch(&name, &PatchParams::default(), &patch)

@@ -1,4 +1,4 @@
-//! Fifty idle clusters cause no requests, need little memory, and are reconciled promptly while
+//! Idle clusters cause no requests, need little memory, and are reconciled promptly while
 //! other teams overload the operator.
 
 use std::cell::Cell;
@@ -19,17 +19,35 @@ use serde_json::{Value, json};
 use super::hostile;
 use crate::unreadable;
 
-const QUIET: usize = 50;
-/// A resync is forced three times within the window.
 const RESYNC: &str = "resyncSeconds=10";
-const WINDOW: Duration = Duration::from_secs(30);
 /// How soon the operator must observe a change of an idle cluster, whatever other teams do.
 const SERVED: Duration = Duration::from_secs(2);
 /// The memory limit of the chart.
 const LIMIT_KIB: u64 = 128 * 1024;
 
+/// The size of the test.
+#[derive(Clone, Copy)]
+struct Size {
+    clusters: usize,
+    /// How long the idle and the overloaded operator are observed. It includes at least one resync.
+    window: Duration,
+}
+
+impl Size {
+    fn of_this_run() -> Self {
+        let is_long = std::env::var_os("RIVVEN_LONG").is_some();
+        let (clusters, seconds) = if is_long { (50, 30) } else { (10, 15) };
+        Self {
+            clusters,
+            window: Duration::from_secs(seconds),
+        }
+    }
+}
+
 #[tokio::test]
 async fn idle_clusters_cause_no_requests_and_stay_responsive_under_overload() -> Result<()> {
+    let size = Size::of_this_run();
+    let clusters = size.clusters;
     operator::ensure(&[RESYNC, hostile::PANICS]).await?;
     let place = Place::alone("idle").await?;
     make(&place, 0..1).await?;
@@ -44,12 +62,12 @@ async fn idle_clusters_cause_no_requests_and_stay_responsive_under_overload() ->
         resident < 32 * 1024 || !rivven_e2e::has_exact_bounds(),
         "at most 32 MiB with one cluster: {resident} KiB"
     );
-    make(&place, 1..QUIET).await?;
+    make(&place, 1..clusters).await?;
     let resident = operator::resident_kib()?;
-    println!("{QUIET} idle clusters: {resident} KiB resident");
-    silent(&place).await?;
-    Box::pin(hostile::delays_nobody(&place, QUIET)).await?;
-    Box::pin(served_beside_the_careless(&place)).await?;
+    println!("{clusters} idle clusters: {resident} KiB resident");
+    silent(&place, size).await?;
+    Box::pin(hostile::delays_nobody(&place, clusters)).await?;
+    Box::pin(served_beside_the_careless(&place, size)).await?;
     hostile::a_panic_outside_a_reconcile_ends_the_process(&place).await?;
     place.done().await
 }
@@ -72,7 +90,7 @@ async fn versions<K: Kind>(place: &Place) -> Result<Vec<(String, Option<String>)
 }
 
 /// Checks that the operator sends no requests, and that no object changes.
-async fn silent(place: &Place) -> Result<()> {
+async fn silent(place: &Place, Size { clusters, window }: Size) -> Result<()> {
     // Wait until the operator stops sending requests after the last cluster became Ready.
     wait::until("quiet", || async {
         let mark = Mark::now()?;
@@ -88,14 +106,17 @@ async fn silent(place: &Place) -> Result<()> {
         )
     };
     let (mark, before) = (Mark::now()?, all().await?);
-    tokio::time::sleep(WINDOW).await;
+    tokio::time::sleep(window).await;
     let (requests, after) = (mark.requests(operator::USER)?, all().await?);
     println!(
-        "{QUIET} idle clusters, {} s, resync every 10 s: {} requests but renewals",
-        WINDOW.as_secs(),
+        "{clusters} idle clusters, {} s, resync every 10 s: {} requests but renewals",
+        window.as_secs(),
         requests.values().sum::<usize>()
     );
-    ensure!(requests.is_empty(), "{QUIET} idle clusters: {requests:?}");
+    ensure!(
+        requests.is_empty(),
+        "{clusters} idle clusters: {requests:?}"
+    );
     ensure!(before == after, "a resourceVersion moved");
     Ok(())
 }
@@ -215,8 +236,8 @@ async fn topics(team: &Place, count: u32) -> Result<()> {
     Ok(())
 }
 
-/// Changes the idle clusters in turn, while the teams set up their overload and for `WINDOW` afterwards.
-async fn served_beside_the_careless(quiet: &Place) -> Result<()> {
+/// Changes the idle clusters in turn, while the teams set up their overload and for `window` afterwards.
+async fn served_beside_the_careless(quiet: &Place, Size { clusters, window }: Size) -> Result<()> {
     let careless = Careless::new().await?;
     let (mut took, api) = (Vec::new(), quiet.api::<RivvenCluster>());
     let over = Cell::new(false);
@@ -224,8 +245,8 @@ async fn served_beside_the_careless(quiet: &Place) -> Result<()> {
         let mut n = 0;
         // Always wait for the last change, however long it takes.
         while !over.get() {
-            let name = format!("c{}", n % QUIET);
-            let spec = json!({ "spec": { "minReadySeconds": 1 + n / QUIET } });
+            let name = format!("c{}", n % clusters);
+            let spec = json!({ "spec": { "minReadySeconds": 1 + n / clusters % 2 } });
             let changed = api
                 .patch(&name, &PatchParams::default(), &Patch::Merge(spec))
                 .await?;
@@ -244,7 +265,7 @@ async fn served_beside_the_careless(quiet: &Place) -> Result<()> {
     let begun = async {
         careless.begin().await?;
         // Keep the overload going.
-        tokio::time::sleep(WINDOW).await;
+        tokio::time::sleep(window).await;
         over.set(true);
         anyhow::Ok(())
     };
@@ -253,10 +274,10 @@ async fn served_beside_the_careless(quiet: &Place) -> Result<()> {
     let (median, worst) = (took[took.len() / 2], took[took.len() - 1]);
     let peak = operator::peak_kib()?;
     println!(
-        "beside careless teams: {} changes of {QUIET} quiet clusters seen after {median:.2?}, at most {worst:.2?}; the operator had up to {peak} KiB",
+        "beside careless teams: {} changes of {clusters} quiet clusters seen after {median:.2?}, at most {worst:.2?}; the operator had up to {peak} KiB",
         took.len()
     );
-    ensure!(took.len() >= QUIET, "only {} changes", took.len());
+    ensure!(took.len() >= clusters, "only {} changes", took.len());
     ensure!(worst < SERVED, "a change was seen after {worst:.2?}");
     ensure!(peak < LIMIT_KIB, "{peak} KiB");
     careless.end().await

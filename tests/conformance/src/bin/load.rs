@@ -23,12 +23,11 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    let report = match &arguments.verify_only {
-        Some(acks) => verify_file(&arguments.options, acks).await?,
-        None => {
-            stop_on_sigterm(&arguments.options)?;
-            run(&arguments.options).await?
-        }
+    let report = if let Some(acks) = &arguments.verify_only {
+        verify_file(&arguments.options, acks).await?
+    } else {
+        stop_on_sigterm(&arguments.options)?;
+        run(&arguments.options).await?
     };
     println!("{}", serde_json::to_string_pretty(&report)?);
     Ok(if report.lost > 0 {

@@ -88,13 +88,21 @@ impl<'a> Tables<'a> {
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
     }
 
-    /// The rows of a new inheriting table are missing in the topic of its parent, in any snapshot mode.
+    /// Reports where an inheriting table's rows are, because a reader of the parent's stream misses them.
     fn notice_heir(&mut self, table: &Captured) {
+        let Some(ancestor) = &table.rule.ancestor else {
+            return;
+        };
         let name = table.rule.name();
-        if let Some(ancestor) = &table.rule.ancestor
-            && self.config.snapshot.mode == SnapshotMode::Never
-            && !self.baselines.contains_key(&name)
-        {
+        let warning = format!(
+            "some rows of {} are in the stream {name}, because that table inherits from it: read both streams of topic {}",
+            ancestor.name, table.topic
+        );
+        if self.warnings.insert(warning.clone()) {
+            tracing::warn!("{warning}");
+        }
+        // Without a copy, the rows of a new inheriting table are missing in the topic.
+        if self.config.snapshot.mode == SnapshotMode::Never && !self.baselines.contains_key(&name) {
             self.invalidate(
                 &name,
                 &format!("it has begun to inherit from {}", ancestor.name),

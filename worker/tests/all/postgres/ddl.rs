@@ -287,6 +287,9 @@ async fn the_topic_of_a_table_has_the_rows_of_those_that_inherit_from_it() {
     )
     .await;
     assert_eq!(worker.reports("in", |_| true).await["errors_count"], 0);
+    let log = worker.process.log();
+    let warning = "some rows of public.t are in the stream public.child";
+    assert_eq!(log.matches(warning).count(), 1, "{log}");
 
     // Publishing it without a key would make this update fail.
     cdc.database

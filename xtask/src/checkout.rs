@@ -3,6 +3,7 @@
 //! Each build covers the whole workspace, so that programs and tests share compiled dependencies.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,12 +16,21 @@ use crate::paths;
 use crate::shell::{Run, program, step};
 use crate::tools::{STATIC, TARGET};
 
-const PROFILE: &str = "local";
+static PROFILE: OnceLock<&str> = OnceLock::new();
 
 /// The programs that this process has built.
 static BUILT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 static RELEASED: OnceLock<PathBuf> = OnceLock::new();
+
+/// Selects the profile that optimizes every measured program. Call it before the first build.
+pub(crate) fn optimize() {
+    PROFILE.get_or_init(|| "local");
+}
+
+fn profile() -> &'static str {
+    PROFILE.get_or_init(|| "quick")
+}
 
 fn is_built(name: &str) -> bool {
     BUILT
@@ -29,11 +39,30 @@ fn is_built(name: &str) -> bool {
         .contains(name)
 }
 
-fn note(names: impl IntoIterator<Item = String>) {
-    BUILT
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .extend(names);
+/// The folder in which cargo puts programs.
+fn output() -> PathBuf {
+    paths::root().join("target").join(TARGET).join(profile())
+}
+
+/// The folder with a link to each built program. If the cache is on another file system, every build
+/// deletes and copies cargo's own files again, while another thread may be putting them into an image.
+fn programs() -> PathBuf {
+    output().join("programs")
+}
+
+/// Records that a program was built, and links it into [`programs`].
+fn record(name: &str) -> Result<()> {
+    let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    if !built.contains(name) {
+        let link = programs().join(name);
+        fs::create_dir_all(programs())?;
+        if link.exists() {
+            fs::remove_file(&link)?;
+        }
+        fs::hard_link(output().join(name), &link).with_context(|| link.display().to_string())?;
+        built.insert(name.to_owned());
+    }
+    Ok(())
 }
 
 /// Builds programs of this checkout.
@@ -52,8 +81,7 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
         // the demo and the tests would each compile most dependencies.
         cargo_build()?.arg("--examples").args(which).show()
     })?;
-    note(missing.into_iter().map(str::to_owned));
-    Ok(())
+    missing.into_iter().try_for_each(record)
 }
 
 /// Builds a program of this checkout, and returns its path.
@@ -67,11 +95,7 @@ pub(crate) fn path(name: &str) -> PathBuf {
     if let Some(released) = RELEASED.get().filter(|released| released.ends_with(name)) {
         return released.clone();
     }
-    paths::root()
-        .join("target")
-        .join(TARGET)
-        .join(PROFILE)
-        .join(name)
+    programs().join(name)
 }
 
 /// Builds a program with the release profile, which takes minutes.
@@ -181,8 +205,8 @@ pub(crate) fn tests(which: &[&str]) -> Result<Built> {
                 package,
                 file: file.into(),
             });
-        } else {
-            note(message["target"]["name"].as_str().map(str::to_owned));
+        } else if let Some(name) = message["target"]["name"].as_str() {
+            record(name)?;
         }
     }
     if !child.wait()?.success() {
@@ -215,7 +239,7 @@ fn cargo_build() -> Result<Run> {
 /// stay apart, because cargo hashes the path of the workspace's wrapper into the names of their files.
 fn cargo(what: &str) -> Result<Run> {
     let cargo = program("cargo")
-        .args([what, "--profile", PROFILE, "--locked", "--target", TARGET])
+        .args([what, "--profile", profile(), "--locked", "--target", TARGET])
         .env("RUSTFLAGS", STATIC)
         .env("CARGO_BUILD_BUILD_DIR", paths::cache()?.join("build"))
         .env(

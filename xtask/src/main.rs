@@ -129,9 +129,28 @@ enum Task {
     },
 }
 
+impl Task {
+    /// Whether the task measures the speed or memory of programs.
+    const fn measures(&self) -> bool {
+        matches!(
+            self,
+            Self::Test { long: true, .. }
+                | Self::E2e { release: true, .. }
+                | Self::Many { .. }
+                | Self::Soak { .. }
+                | Self::Benchmark
+                | Self::Measure { .. }
+                | Self::Renew
+        )
+    }
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     cli.kubernetes.select();
+    if cli.task.measures() {
+        checkout::optimize();
+    }
     match run(cli.task) {
         Ok(()) => ExitCode::SUCCESS,
         // Omit the backtrace: it shows nothing about the program that failed.

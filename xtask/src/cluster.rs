@@ -115,15 +115,19 @@ impl Cluster {
         )
     }
 
-    /// Builds the cluster's tools, the released broker and the operator. Returns the broker's path.
-    pub(crate) fn build() -> Result<PathBuf> {
-        let tools = || both(tools::broker, tools::for_cluster);
-        let programs = [
+    /// The programs of this checkout that every cluster runs.
+    pub(crate) fn programs() -> Vec<&'static str> {
+        [
             &["rivven-operator", "volumes"],
             &images::BESIDE_OPERATOR[..],
         ]
-        .concat();
-        let ((broker, ()), ()) = both(tools, || checkout::build(&programs))?;
+        .concat()
+    }
+
+    /// Builds the cluster's tools, the released broker and the operator. Returns the broker's path.
+    pub(crate) fn build() -> Result<PathBuf> {
+        let tools = || both(tools::broker, tools::for_cluster);
+        let ((broker, ()), ()) = both(tools, || checkout::build(&Self::programs()))?;
         Ok(broker)
     }
 

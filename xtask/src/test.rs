@@ -4,6 +4,7 @@
 pub(crate) mod end_to_end;
 mod level;
 mod parts;
+mod schedule;
 mod tally;
 
 use std::time::{Duration, Instant};
@@ -11,12 +12,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 use crate::tools;
-use parts::{BESIDE, LONG_PARTS, PARTS};
+use parts::{LONG_PARTS, PARTS, Part};
 pub(crate) use parts::{benchmark, oldest};
+use schedule::Lane;
 use tally::{Show, Tally};
 
 /// How many of the slowest tests the summary lists.
 const SLOWEST: usize = 10;
+
+type Row = (&'static str, Tally, (Duration, f64));
 
 /// Runs the parts whose name contains `only`.
 pub(crate) fn run(only: Option<&str>, long: bool) -> Result<()> {
@@ -25,28 +29,14 @@ pub(crate) fn run(only: Option<&str>, long: bool) -> Result<()> {
         tools::in_advance();
     }
     let busy_before = busy_seconds();
-    let (began, mut rows, mut beside) = (Instant::now(), Vec::new(), Vec::new());
-    for &(name, part) in PARTS
+    let began = Instant::now();
+    let selected = PARTS
         .iter()
         .chain(LONG_PARTS.iter().filter(|_| long))
-        .filter(|(name, _)| only.is_none_or(|only| name.contains(only)))
-    {
-        if only.is_none() && BESIDE.contains(&name) {
-            beside.push(std::thread::spawn(move || {
-                let mut lines = vec![format!("\n=== {name}, beside others")];
-                let row = timed(name, part, &mut |line| lines.push(line.to_owned()));
-                // Print all lines at once, so that they do not interleave with those of other parts.
-                println!("{}", lines.join("\n"));
-                row
-            }));
-        } else {
-            println!("\n=== {name}");
-            rows.push(timed(name, part, &mut |line| println!("{line}")));
-        }
-    }
-    rows.extend(beside.into_iter().map(|part| {
-        part.join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        .filter(|(name, _)| only.is_none_or(|only| name.contains(only)));
+    let rows = schedule::run(selected.map(|&part| {
+        let lane = only.map_or_else(|| parts::lane(part.0), |_| Lane::Main);
+        (lane, move || run_part(part, lane))
     }));
     println!(
         "\n{:<28} {:>8} {:>8} {:>9} {:>12} {:>14}",
@@ -95,6 +85,18 @@ pub(crate) fn run(only: Option<&str>, long: bool) -> Result<()> {
     Ok(())
 }
 
+fn run_part((name, part): Part, lane: Lane) -> Row {
+    if !lane.overlaps_later_jobs() {
+        println!("\n=== {name}");
+        return timed(name, part, &mut |line| println!("{line}"));
+    }
+    let mut lines = vec![format!("\n=== {name}, beside others")];
+    let row = timed(name, part, &mut |line| lines.push(line.to_owned()));
+    // Print all lines at once, so that they do not interleave with those of other parts.
+    println!("{}", lines.join("\n"));
+    row
+}
+
 /// Returns the machine's total CPU time so far. Only this total includes the local Kubernetes, which is
 /// not a child of this process.
 fn busy_seconds() -> Option<f64> {
@@ -106,11 +108,7 @@ fn busy_seconds() -> Option<f64> {
 
 /// Runs a part. Returns its test counts, its duration, and the machine's CPU time during the part,
 /// which includes the parts that ran concurrently.
-fn timed(
-    name: &'static str,
-    part: fn(Show) -> Result<Tally>,
-    show: Show,
-) -> (&'static str, Tally, (Duration, f64)) {
+fn timed(name: &'static str, part: fn(Show) -> Result<Tally>, show: Show) -> Row {
     let (began, before) = (Instant::now(), busy_seconds());
 
     let outcome = part(show).unwrap_or_else(|error| {

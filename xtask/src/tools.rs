@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
-use crate::shell::{in_the_background, program, step};
+use crate::shell::{program, step};
 use crate::{paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
@@ -54,19 +54,19 @@ static RELEASED: Mutex<()> = Mutex::new(());
 static DEBIAN: Mutex<()> = Mutex::new(());
 static PYTHON: Mutex<()> = Mutex::new(());
 
-/// Builds the tools of later test parts in the background, at low priority. Errors are ignored
-/// here: the part that needs the tool tries again and reports them.
+/// Starts to build the tools of later test parts, in the order in which they are needed. Errors are
+/// ignored here: the part that needs the tool tries again and reports them.
 pub(crate) fn in_advance() {
-    in_the_background(|| {
-        let _ = helm();
-        let _ = broker();
-        let _ = python();
-        let _ = for_cluster();
+    std::thread::spawn(|| {
         let _ = cert_manager();
-        let _ = minio();
+        let _ = broker();
+        let _ = connect();
+    });
+    std::thread::spawn(|| {
+        let _ = for_cluster();
+        let _ = for_pipelines();
         let _ = mariadb();
         let _ = mysql();
-        let _ = connect();
     });
 }
 

@@ -1,15 +1,16 @@
 //! The parts of a test run.
 
 use std::fs;
-
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use anyhow::{Context, Result, bail};
 
 use super::end_to_end::{self, CLUSTER, E2E, package};
 use super::level;
+use super::schedule::Lane;
 use super::tally::{ONE, Show, Tally, count, with_test_output};
 use crate::checkout::{self, Built, Test};
+use crate::cluster::Cluster;
 use crate::shell::{self, Run, program};
 use crate::{generate, paths, quick_start, tools};
 
@@ -25,30 +26,35 @@ pub(super) type Part = (&'static str, fn(Show) -> Result<Tally>);
 const SIDE_BY_SIDE: &str = "end to end, side by side";
 const QUICK_START: &str = "quick start";
 const MODEL: &str = "proofs and model";
-/// The parts that run in parallel with all later parts.
-pub(super) const BESIDE: [&str; 3] = [SIDE_BY_SIDE, QUICK_START, MODEL];
-/// Held while a part uses the local Kubernetes.
-static CLUSTER_IN_USE: Mutex<()> = Mutex::new(());
+const ONE_AT_A_TIME: &str = "end to end, one at a time";
+
+/// Returns which other parts may run at the same time as a part.
+pub(super) fn lane(part: &str) -> Lane {
+    match part {
+        // Only the long level of these tests has time limits that other load would break.
+        ONE_AT_A_TIME if level::is_long() => Lane::Exclusive,
+        QUICK_START | SIDE_BY_SIDE | ONE_AT_A_TIME => Lane::Cluster,
+        MODEL => Lane::Background,
+        _ => Lane::Main,
+    }
+}
 
 pub(super) const PARTS: &[Part] = &[
     ("format", |_| {
         cargo(&["fmt", "--all", "--check"]).show().map(|()| ONE)
     }),
-    ("build and clippy", |_| lints()),
+    ("programs", |_| {
+        // They are built first, so that the quick start can run while the tests compile.
+        checkout::build(&[Cluster::programs(), vec!["rivvend"]].concat()).map(|()| ONE)
+    }),
     (QUICK_START, |_| {
         // The chart installs the CRDs, so it needs a new cluster.
-        let _runs = CLUSTER_IN_USE.lock();
         CLUSTER.down()?;
         let tested = quick_start::test(CLUSTER);
         let removed = CLUSTER.down();
         tested.and(removed).map(|()| ONE)
     }),
-    (SIDE_BY_SIDE, |show| {
-        let _runs = CLUSTER_IN_USE.lock();
-        // Start from scratch, as on a fresh machine.
-        CLUSTER.down()?;
-        end_to_end::side_by_side(tests()?, &[], show)
-    }),
+    ("build and clippy", |_| lints()),
     ("licences and dependencies", |_| dependencies()),
     ("Python types", |_| {
         let mypy =
@@ -66,6 +72,11 @@ pub(super) const PARTS: &[Part] = &[
         let tally = run_all(tests()?.iter().filter(|test| is_timeless(test)), run, show);
         shell::nobody_is_behind();
         tally
+    }),
+    (SIDE_BY_SIDE, |show| {
+        // Start from scratch, as on a fresh machine.
+        CLUSTER.down()?;
+        end_to_end::side_by_side(tests()?, &[], show)
     }),
     ("tests without a cluster", |show| {
         let others = [&WITH_BROKER[..], &[E2E, WORKER]].concat();
@@ -101,20 +112,18 @@ pub(super) const PARTS: &[Part] = &[
         run_all(tests, with, show)
     }),
     ("alerts and dashboards", |_| monitoring()),
-    (WORKER, |show| {
-        install_for_worker()?;
-        // Wait for the cluster: the worker's benchmark compares rates, and its load would delay probes.
-        drop(CLUSTER_IN_USE.lock());
-        run_all([worker_tests()?].into_iter(), measuring, show)
-    }),
-    ("end to end, one at a time", |show| {
+    (ONE_AT_A_TIME, |show| {
         // These tests measure, count requests or change the nodes.
-        let _runs = CLUSTER_IN_USE.lock();
         let tally = end_to_end::one_at_a_time(tests()?, &[], show);
         // Nothing is left behind.
         let removed = CLUSTER.down();
         let tally = tally?;
         removed.map(|()| tally)
+    }),
+    // It starts after the parallel end-to-end tests have ended, because its load would delay their probes.
+    (WORKER, |show| {
+        install_for_worker()?;
+        run_all([worker_tests()?].into_iter(), measuring, show)
     }),
 ];
 

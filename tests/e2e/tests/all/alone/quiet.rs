@@ -31,6 +31,9 @@ struct Size {
     clusters: usize,
     /// How long the idle and the overloaded operator are observed. It includes at least one resync.
     window: Duration,
+    /// Whether other teams overload the operator. Those stages measure latency, so they need an
+    /// idle machine. The simulated `tenants::`, `panics::` and `large_input::` are their short forms.
+    with_overload: bool,
 }
 
 impl Size {
@@ -40,12 +43,13 @@ impl Size {
         Self {
             clusters,
             window: Duration::from_secs(seconds),
+            with_overload: is_long,
         }
     }
 }
 
 #[tokio::test]
-async fn idle_clusters_cause_no_requests_and_stay_responsive_under_overload() -> Result<()> {
+async fn idle_clusters_cause_no_requests_and_stay_responsive() -> Result<()> {
     let size = Size::of_this_run();
     let clusters = size.clusters;
     operator::ensure(&[RESYNC, hostile::PANICS]).await?;
@@ -66,8 +70,10 @@ async fn idle_clusters_cause_no_requests_and_stay_responsive_under_overload() ->
     let resident = operator::resident_kib()?;
     println!("{clusters} idle clusters: {resident} KiB resident");
     silent(&place, size).await?;
-    Box::pin(hostile::delays_nobody(&place, clusters)).await?;
-    Box::pin(served_beside_the_careless(&place, size)).await?;
+    if size.with_overload {
+        Box::pin(hostile::delays_nobody(&place, clusters)).await?;
+        Box::pin(served_beside_the_careless(&place, size)).await?;
+    }
     hostile::a_panic_outside_a_reconcile_ends_the_process(&place).await?;
     place.done().await
 }
@@ -90,7 +96,12 @@ async fn versions<K: Kind>(place: &Place) -> Result<Vec<(String, Option<String>)
 }
 
 /// Checks that the operator sends no requests, and that no object changes.
-async fn silent(place: &Place, Size { clusters, window }: Size) -> Result<()> {
+async fn silent(
+    place: &Place,
+    Size {
+        clusters, window, ..
+    }: Size,
+) -> Result<()> {
     // Wait until the operator stops sending requests after the last cluster became Ready.
     wait::until("quiet", || async {
         let mark = Mark::now()?;
@@ -237,7 +248,12 @@ async fn topics(team: &Place, count: u32) -> Result<()> {
 }
 
 /// Changes the idle clusters in turn, while the teams set up their overload and for `window` afterwards.
-async fn served_beside_the_careless(quiet: &Place, Size { clusters, window }: Size) -> Result<()> {
+async fn served_beside_the_careless(
+    quiet: &Place,
+    Size {
+        clusters, window, ..
+    }: Size,
+) -> Result<()> {
     let careless = Careless::new().await?;
     let (mut took, api) = (Vec::new(), quiet.api::<RivvenCluster>());
     let over = Cell::new(false);

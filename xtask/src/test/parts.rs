@@ -26,15 +26,17 @@ pub(super) type Part = (&'static str, fn(Show) -> Result<Tally>);
 const SIDE_BY_SIDE: &str = "end to end, side by side";
 const QUICK_START: &str = "quick start";
 const MODEL: &str = "proofs and model";
+const BROKER: &str = "what a broker must answer";
 const ONE_AT_A_TIME: &str = "end to end, one at a time";
 
 /// Returns which other parts may run at the same time as a part.
 pub(super) fn lane(part: &str) -> Lane {
     match part {
-        // Only the long level of these tests has time limits that other load would break.
+        // The long level of these two parts measures latencies and rates, which other load would distort.
         ONE_AT_A_TIME if level::is_long() => Lane::Exclusive,
+        BROKER if level::is_long() => Lane::Main,
         QUICK_START | SIDE_BY_SIDE | ONE_AT_A_TIME => Lane::Cluster,
-        MODEL => Lane::Background,
+        MODEL | BROKER => Lane::Background,
         _ => Lane::Main,
     }
 }
@@ -86,7 +88,8 @@ pub(super) const PARTS: &[Part] = &[
         let tally = run_all(tests, Test::run, show)?;
         Ok(tally + count(checkout::examples()?, show)?)
     }),
-    ("what a broker must answer", |show| {
+    ("alerts and dashboards", |_| monitoring()),
+    (BROKER, |show| {
         tools::packages()?;
         tools::minio()?;
         if level::is_long() {
@@ -111,7 +114,6 @@ pub(super) const PARTS: &[Part] = &[
         };
         run_all(tests, with, show)
     }),
-    ("alerts and dashboards", |_| monitoring()),
     (ONE_AT_A_TIME, |show| {
         // These tests measure, count requests or change the nodes.
         let tally = end_to_end::one_at_a_time(tests()?, &[], show);

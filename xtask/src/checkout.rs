@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::paths;
 use crate::shell::{Run, program, step};
-use crate::tools::{STATIC, TARGET};
+use crate::tools::{TARGET, static_cargo};
 
 static PROFILE: OnceLock<&str> = OnceLock::new();
 
@@ -101,7 +101,7 @@ pub(crate) fn path(name: &str) -> PathBuf {
 /// Builds a program with the release profile, which takes minutes.
 pub(crate) fn released(name: &str) -> Result<PathBuf> {
     step(&format!("building {name} as it is released"), || {
-        let build = program("cargo").args([
+        let build = static_cargo().args([
             "build",
             "--release",
             "--quiet",
@@ -111,7 +111,6 @@ pub(crate) fn released(name: &str) -> Result<PathBuf> {
         ]);
         build
             .args(["--package", name, "--bin", name])
-            .env("RUSTFLAGS", STATIC)
             .dir(paths::root())
             .show()
     })?;
@@ -238,9 +237,8 @@ fn cargo_build() -> Result<Run> {
 /// All checkouts share one build directory, so a new clone compiles no dependency. Their own crates
 /// stay apart, because cargo hashes the path of the workspace's wrapper into the names of their files.
 fn cargo(what: &str) -> Result<Run> {
-    let cargo = program("cargo")
+    let cargo = static_cargo()
         .args([what, "--profile", profile(), "--locked", "--target", TARGET])
-        .env("RUSTFLAGS", STATIC)
         .env("CARGO_BUILD_BUILD_DIR", paths::cache()?.join("build"))
         .env(
             "RUSTC_WORKSPACE_WRAPPER",

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
-use crate::shell::{program, step};
+use crate::shell::{Run, program, step};
 use crate::{paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
@@ -23,6 +23,14 @@ const CARGO_DENY: &str = "0.20.2";
 /// Static binaries for images that hold nothing else.
 pub(crate) const TARGET: &str = "x86_64-unknown-linux-gnu";
 pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
+
+/// The command for cargo that builds static programs.
+pub(crate) fn static_cargo() -> Run {
+    program("cargo")
+        .env("RUSTFLAGS", STATIC)
+        // With huge pages for its allocator, the compiler needs about a tenth less time.
+        .env("MALLOC_CONF", "thp:always,metadata_thp:always")
+}
 
 /// Each Debian package, with a file that shows that it is installed.
 const PACKAGES: &[(&str, &str)] = &[
@@ -452,7 +460,7 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
     if version.is_ok_and(|version| version.trim().ends_with(BROKER)) {
         return Ok(binary);
     }
-    let install = program("cargo")
+    let install = static_cargo()
         .args([
             "install",
             package,
@@ -467,7 +475,6 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
         // All released programs share most dependencies.
         .env("CARGO_TARGET_DIR", paths::cache()?.join("released"))
         .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", opt_level)
-        .env("RUSTFLAGS", STATIC)
         // Run outside this checkout, which may pin another compiler.
         .dir("/");
     let what = format!("building the released {package} {BROKER}, which takes minutes");

@@ -209,21 +209,18 @@ pub(super) async fn deletion(client: &Client, namespace: &str) -> Result<()> {
     probes.merge("deletion", &released).await?;
     not_found(probes.get("deletion").await)?;
     not_found(probes.remove("deletion").await)?;
-    let made = probes.post(&probe("orphaned", 1)?).await?;
+    // Without a second finalizer, the garbage collector could free the name before it is checked.
+    held.metadata.name = Some("orphaned".into());
+    probes.post(&held).await?;
     let orphan = DeleteParams {
         propagation_policy: Some(PropagationPolicy::Orphan),
         ..DeleteParams::default()
     };
-    probes.delete("orphaned", &orphan).await?;
-    // The name stays taken until the garbage collector has run.
-    if let Some(left) = probes.get_opt("orphaned").await? {
-        ensure!(left.uid() == made.uid() && left.finalizers().contains(&"orphan".to_owned()));
-        refused(
-            probes.post(&probe("orphaned", 1)?).await,
-            409,
-            "AlreadyExists",
-        )?;
-    }
+    let marked = probes.delete("orphaned", &orphan).await?.left();
+    let marked = marked.context("it was not kept for its finalizers")?;
+    ensure!(marked.finalizers().contains(&"orphan".to_owned()));
+    refused(probes.post(&held).await, 409, "AlreadyExists")?;
+    probes.merge("orphaned", &released).await?;
     Ok(())
 }
 

@@ -612,7 +612,8 @@ pub fn rules() -> String {
 /// The cases for `promtool test rules`: a firing and a silent case for each alert, and a check that
 /// each dashboard query returns data.
 pub fn cases() -> String {
-    let mut text = format!("{NOTE}rule_files: [rules.yaml]\nevaluation_interval: 1m\ntests:\n");
+    // Only the state at `SEEN_AT` is checked, and each evaluation runs every rule for every case.
+    let mut text = format!("{NOTE}rule_files: [rules.yaml]\nevaluation_interval: 10m\ntests:\n");
     for alert in ALERTS.iter().flat_map(|(_, alerts)| *alerts) {
         for (outcome, series) in [("fires", alert.fires), ("is silent", alert.silent)] {
             case(

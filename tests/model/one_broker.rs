@@ -6,6 +6,7 @@ use rivven_fsm::cluster::canary;
 use rivven_sim::{Behaviour, Fault, VolumeBehaviour};
 use serde_json::{Value, json};
 
+use crate::level::cases;
 use crate::support::cluster::Clustered;
 use crate::support::connects::CONNECTS;
 use crate::support::{
@@ -309,23 +310,30 @@ async fn an_upgrade_stops_the_broker_only_after_the_new_image_has_run() {
     }
 }
 
+/// Upgrades the broker, optionally with an operator crash. Returns the first operator's number of writes.
+async fn upgrade(crash_after_write: Option<u64>) -> u64 {
+    let mut world = running().await;
+    world.stop();
+    let session = world.start(|session| {
+        if let Some(nth) = crash_after_write {
+            session.on_write(nth, Fault::CutAfter);
+        }
+    });
+    let before = pods(&world);
+    change(&world, &json!({ "version": "0.0.24" }));
+    restarted(&world, &before).await;
+    world.settle().await.unwrap();
+    assert_eq!(status(&world)["version"], "0.0.24");
+    assert!(world.list("jobs.batch").is_empty());
+    change(&world, &json!({ "version": "0.0.22" }));
+    reports(&world, "DowngradeRefused").await;
+    session.writes()
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_completes_after_an_operator_crash_at_any_write() {
-    for nth in 1.. {
-        let mut world = running().await;
-        world.stop();
-        let session = world.start(|session| session.on_write(nth, Fault::CutAfter));
-        let before = pods(&world);
-        change(&world, &json!({ "version": "0.0.24" }));
-        restarted(&world, &before).await;
-        world.settle().await.unwrap();
-        assert_eq!(status(&world)["version"], "0.0.24");
-        assert!(world.list("jobs.batch").is_empty());
-        change(&world, &json!({ "version": "0.0.22" }));
-        reports(&world, "DowngradeRefused").await;
-        if session.writes() < nth {
-            break;
-        }
+    for nth in cases(1..=upgrade(None).await) {
+        upgrade(Some(nth)).await;
     }
 }
 

@@ -4,6 +4,7 @@ use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
 
 use crate::continuous::{followed, missed};
+use crate::level::cases;
 use crate::one_broker::{lose_volume, message, prunes, reports};
 use crate::restore::{restored, restores_end, written};
 use crate::support::broker::{Topic, defaults};
@@ -66,24 +67,31 @@ async fn rebuilt(world: &World) {
     );
 }
 
+/// Rebuilds a lost volume, optionally with an operator crash. Returns the first operator's number of writes.
+async fn rebuild(crash_after_write: Option<u64>) -> u64 {
+    let mut world = protected("Automatic").await;
+    world.stop();
+    lose_volume(&world, 0);
+    world.pass(20).await;
+    assert!(
+        !has_started(&world),
+        "no empty broker starts while the operator is down"
+    );
+    let session = world.start(|session| {
+        if let Some(nth) = crash_after_write {
+            session.on_write(nth, Fault::CutAfter);
+        }
+    });
+    rebuilt(&world).await;
+    assert!(!prunes(&world));
+    assert_eq!(world.list("deployments.apps")[0]["spec"]["replicas"], 1);
+    session.writes()
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_lost_volume_is_rebuilt_whenever_the_operator_is_killed() {
-    for nth in 1.. {
-        let mut world = protected("Automatic").await;
-        world.stop();
-        lose_volume(&world, 0);
-        world.pass(20).await;
-        assert!(
-            !has_started(&world),
-            "no empty broker starts while the operator is down"
-        );
-        let session = world.start(|session| session.on_write(nth, Fault::CutAfter));
-        rebuilt(&world).await;
-        assert!(!prunes(&world));
-        assert_eq!(world.list("deployments.apps")[0]["spec"]["replicas"], 1);
-        if !session.is_cut() {
-            break;
-        }
+    for nth in cases(1..=rebuild(None).await) {
+        rebuild(Some(nth)).await;
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 use serde_json::Value;
 
@@ -66,6 +67,13 @@ fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) 
     (out, printed)
 }
 
+/// A release for all targets. Tests share it, because packaging takes seconds.
+static COMPLETE: LazyLock<PathBuf> = LazyLock::new(|| {
+    let (out, printed) = release("release-complete", &TARGETS, 0o755);
+    assert!(!printed.contains("NOT MADE"), "{printed}");
+    out
+});
+
 fn content(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let files = fs::read_dir(folder)
         .unwrap()
@@ -86,11 +94,9 @@ fn listed(archive: &Path) -> String {
 
 #[test]
 fn a_release_of_the_same_binaries_is_byte_identical() {
-    let (first, printed) = release("release-1", &TARGETS, 0o755);
-    assert!(!printed.contains("NOT MADE"), "{printed}");
     // Use the file permissions that a CI artifact has after upload and download.
     let (second, _) = release("release-2", &TARGETS, 0o600);
-    let (first, second) = (content(&first), content(&second));
+    let (first, second) = (content(&COMPLETE), content(&second));
     assert_eq!(
         first.keys().collect::<Vec<_>>(),
         second.keys().collect::<Vec<_>>()
@@ -102,8 +108,8 @@ fn a_release_of_the_same_binaries_is_byte_identical() {
 
 #[test]
 fn every_artifact_exists_and_has_a_checksum() {
-    let (out, _) = release("release-whole", &TARGETS, 0o755);
-    let files = content(&out);
+    let out = &*COMPLETE;
+    let files = content(out);
     let expected = [
         format!("kubectl-rivven-{VERSION}-darwin-amd64.tar.gz"),
         format!("kubectl-rivven-{VERSION}-darwin-arm64.tar.gz"),
@@ -136,7 +142,7 @@ fn every_artifact_exists_and_has_a_checksum() {
     let checked = printed(
         Command::new("sha256sum")
             .args(["--check", "--strict", "SHA256SUMS"])
-            .current_dir(&out),
+            .current_dir(out),
     );
     assert_eq!(checked.lines().count(), files.len() - 1);
     let sums = String::from_utf8(files["SHA256SUMS"].clone()).unwrap();
@@ -231,7 +237,7 @@ fn an_image_has_the_programs_for_its_architecture_and_the_ca_bundle() {
 
 #[test]
 fn charts_and_manifests_point_to_the_release_registry_and_repository() {
-    let (out, _) = release("release-named", &TARGETS[..1], 0o755);
+    let out = &*COMPLETE;
     let values = |chart: &str| {
         let archive = out.join(format!("{chart}-{VERSION}.tgz"));
         let file = format!("{chart}/values.yaml");

@@ -25,33 +25,12 @@ const SERVED: Duration = Duration::from_secs(2);
 /// The memory limit of the chart.
 const LIMIT_KIB: u64 = 128 * 1024;
 
-/// The size of the test.
-#[derive(Clone, Copy)]
-struct Size {
-    clusters: usize,
-    /// How long the idle and the overloaded operator are observed. It includes at least one resync.
-    window: Duration,
-    /// Whether other teams overload the operator. Those stages measure latency, so they need an
-    /// idle machine. The simulated `tenants::`, `panics::` and `large_input::` are their short forms.
-    with_overload: bool,
-}
-
-impl Size {
-    fn of_this_run() -> Self {
-        let is_long = std::env::var_os("RIVVEN_LONG").is_some();
-        let (clusters, seconds) = if is_long { (50, 30) } else { (10, 15) };
-        Self {
-            clusters,
-            window: Duration::from_secs(seconds),
-            with_overload: is_long,
-        }
-    }
-}
-
 #[tokio::test]
 async fn idle_clusters_cause_no_requests_and_stay_responsive() -> Result<()> {
-    let size = Size::of_this_run();
-    let clusters = size.clusters;
+    let is_long = std::env::var_os("RIVVEN_LONG").is_some();
+    let (clusters, seconds) = if is_long { (50, 30) } else { (10, 15) };
+    // The operator is observed for this long, which includes at least one resync.
+    let window = Duration::from_secs(seconds);
     operator::ensure(&[RESYNC, hostile::PANICS]).await?;
     let place = Place::alone("idle").await?;
     make(&place, 0..1).await?;
@@ -69,10 +48,12 @@ async fn idle_clusters_cause_no_requests_and_stay_responsive() -> Result<()> {
     make(&place, 1..clusters).await?;
     let resident = operator::resident_kib()?;
     println!("{clusters} idle clusters: {resident} KiB resident");
-    silent(&place, size).await?;
-    if size.with_overload {
+    silent(&place, clusters, window).await?;
+    // The overload stages measure latency, so they need an idle machine. The simulated `tenants::`,
+    // `panics::` and `large_input::` are their short forms.
+    if is_long {
         Box::pin(hostile::delays_nobody(&place, clusters)).await?;
-        Box::pin(served_beside_the_careless(&place, size)).await?;
+        Box::pin(served_beside_the_careless(&place, clusters, window)).await?;
     }
     hostile::a_panic_outside_a_reconcile_ends_the_process(&place).await?;
     place.done().await
@@ -96,12 +77,7 @@ async fn versions<K: Kind>(place: &Place) -> Result<Vec<(String, Option<String>)
 }
 
 /// Checks that the operator sends no requests, and that no object changes.
-async fn silent(
-    place: &Place,
-    Size {
-        clusters, window, ..
-    }: Size,
-) -> Result<()> {
+async fn silent(place: &Place, clusters: usize, window: Duration) -> Result<()> {
     // Wait until the operator stops sending requests after the last cluster became Ready.
     wait::until("quiet", || async {
         let mark = Mark::now()?;
@@ -250,9 +226,8 @@ async fn topics(team: &Place, count: u32) -> Result<()> {
 /// Changes the idle clusters in turn, while the teams set up their overload and for `window` afterwards.
 async fn served_beside_the_careless(
     quiet: &Place,
-    Size {
-        clusters, window, ..
-    }: Size,
+    clusters: usize,
+    window: Duration,
 ) -> Result<()> {
     let careless = Careless::new().await?;
     let (mut took, api) = (Vec::new(), quiet.api::<RivvenCluster>());

@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 
 use self::kubectl::{CLUSTER, Watch, apply};
 use crate::cluster::Cluster;
-use crate::shell::{in_the_background, program, step};
+use crate::shell::{in_the_background, program, propagate_panic, step};
 use crate::{checkout, paths, quick_start, tools};
 
 const SAMPLE: &str = "deploy/samples/quickstart.yaml";
@@ -30,9 +30,7 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
             return pipeline();
         };
         quick_start::FLOW.run(CLUSTER)?;
-        built
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        propagate_panic(built.join())?;
         phases::run()
     };
     shown().inspect_err(|_| diagnose())?;

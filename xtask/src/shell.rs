@@ -151,6 +151,11 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Returns the result of a joined thread, or continues its panic.
+pub(crate) fn propagate_panic<T>(joined: std::thread::Result<T>) -> T {
+    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Runs two jobs in parallel, so that each job uses the cores that the other job leaves idle.
 pub(crate) fn both<A: Send, B>(
     one: impl FnOnce() -> Result<A> + Send,
@@ -159,10 +164,7 @@ pub(crate) fn both<A: Send, B>(
     std::thread::scope(|scope| {
         let one = scope.spawn(one);
         let other = other();
-        let one = one
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((one?, other?))
+        Ok((propagate_panic(one.join())?, other?))
     })
 }
 

@@ -11,7 +11,7 @@ use super::tally::{Show, Tally, count, with_test_output};
 use crate::checkout::{self, Test};
 use crate::cluster::Cluster;
 use crate::kubernetes::Release;
-use crate::shell::{Run, program};
+use crate::shell::{Run, program, propagate_panic};
 use crate::{images, paths, tools};
 
 /// The package that needs Kubernetes.
@@ -202,10 +202,9 @@ fn run_side_by_side(test: &Test, names: &[String], show: Show) -> Result<Tally> 
     };
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..SIDE_BY_SIDE).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| {
-            let done = worker.join();
-            done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        workers
+            .into_iter()
+            .try_for_each(|worker| propagate_panic(worker.join()))
     })?;
     Ok(tally
         .into_inner()

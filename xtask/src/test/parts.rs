@@ -33,8 +33,8 @@ const ONE_AT_A_TIME: &str = "end to end, one at a time";
 pub(super) fn lane(part: &str) -> Lane {
     match part {
         // The long level of these two parts measures latencies and rates, which other load would distort.
-        ONE_AT_A_TIME if level::is_long() => Lane::Exclusive,
-        BROKER if level::is_long() => Lane::Main,
+        // Only the model can still run meanwhile, at idle priority.
+        BROKER | ONE_AT_A_TIME if level::is_long() => Lane::Exclusive,
         QUICK_START | SIDE_BY_SIDE | ONE_AT_A_TIME => Lane::Cluster,
         MODEL | BROKER => Lane::Background,
         _ => Lane::Main,

@@ -2,8 +2,10 @@
 
 use std::thread::ScopedJoinHandle;
 
+use crate::shell::propagate_panic;
+
 /// Which other jobs may run at the same time as a job.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Lane {
     /// Later jobs wait for it.
     Main,
@@ -44,6 +46,49 @@ pub(super) fn run<T: Send>(
 }
 
 fn join<T>(job: ScopedJoinHandle<'_, T>) -> T {
-    job.join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    propagate_panic(job.join())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use super::Lane::{self, Background, Cluster, Exclusive, Main};
+
+    /// Returns true if the second job starts while the first job waits for it.
+    fn overlap(lanes: [Lane; 2], timeout: Duration) -> bool {
+        let (started, start) = channel();
+        let jobs: [Box<dyn FnOnce() -> bool + Send>; 2] = [
+            Box::new(move || start.recv_timeout(timeout).is_ok()),
+            Box::new(move || started.send(()).is_ok()),
+        ];
+        let results = super::run(lanes.into_iter().zip(jobs));
+        assert_eq!(results.len(), 2, "a lost result would hide failed tests");
+        results == [true, true]
+    }
+
+    #[test]
+    fn jobs_overlap_where_their_lanes_allow_it() {
+        for lanes in [
+            [Cluster, Main],
+            [Cluster, Background],
+            [Background, Cluster],
+            [Background, Main],
+        ] {
+            assert!(overlap(lanes, Duration::from_secs(30)), "{lanes:?}");
+        }
+    }
+
+    #[test]
+    fn jobs_wait_where_their_lanes_require_it() {
+        for lanes in [
+            [Cluster, Cluster],
+            [Cluster, Exclusive],
+            [Exclusive, Background],
+            [Main, Cluster],
+        ] {
+            assert!(!overlap(lanes, Duration::from_millis(100)), "{lanes:?}");
+        }
+    }
 }

@@ -49,6 +49,8 @@ pub(crate) async fn connect(config: &Config) -> Result<Conn> {
         .pass(config.password.as_ref())
         .prefer_socket(false)
         .max_allowed_packet(Some(MAX_PACKET_BYTES))
+        // Otherwise the library queries this value before `SESSION` has lifted the time limit of queries.
+        .wait_timeout(Some(2_147_483))
         .tcp_keepalive(Some(Duration::from_secs(30)))
         .init(vec![SESSION]);
     let mode = config.tls.mode_or(Mode::Prefer);

@@ -237,11 +237,23 @@ async fn limits_for_clients(case: Case<'_>) {
             .await
             .unwrap();
     };
+    case.sql("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1")
+        .await;
     set(|limit| limit).await;
     let worker = case.start();
     let is_copied = |report: &Value| report["events_processed"] == 300 && report["copy"].is_null();
     worker.reports("in", is_copied).await;
     set(|_| "DEFAULT").await;
+    case.sql("SET GLOBAL general_log = 0").await;
+    // The time limit interrupts a short query only on a busy machine, so check the order of queries.
+    let first = "SELECT LEFT(argument, 9) FROM mysql.general_log
+        WHERE command_type = 'Query' AND argument NOT LIKE '%SET GLOBAL%' LIMIT 1";
+    let first = case.server.rows(first).await.remove(0).remove(0);
+    assert_eq!(
+        first.as_deref(),
+        Some("SET NAMES"),
+        "the worker must lift the limits first"
+    );
     case.assert_equal(&worker, "t").await;
     assert_eq!(case.history("t").await, "I".repeat(300));
 }

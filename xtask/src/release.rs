@@ -95,8 +95,12 @@ fn for_all_machines(out: &Path, to: &Destination) -> Result<Assets> {
     for name in [OPERATOR, "rivven"] {
         assets.insert(format!("{name}-{VERSION}.tgz"), chart(name, out, to)?);
     }
+    let metadata = contents::metadata()?;
     for name in programs() {
-        assets.insert(format!("{name}-{VERSION}.cdx.json"), contents::of(name)?);
+        assets.insert(
+            format!("{name}-{VERSION}.cdx.json"),
+            contents::of(name, &metadata)?,
+        );
     }
     Ok(assets)
 }

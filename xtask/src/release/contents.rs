@@ -10,8 +10,8 @@ use crate::paths;
 use crate::shell::program;
 use crate::tools::TARGET;
 
-/// Returns the SBOM of the crates that are linked into a program of this repository.
-pub(super) fn of(name: &str) -> Result<Vec<u8>> {
+/// Returns cargo's description of all crates and their dependencies.
+pub(super) fn metadata() -> Result<Value> {
     let metadata = program("cargo").args([
         "metadata",
         "--format-version=1",
@@ -19,7 +19,11 @@ pub(super) fn of(name: &str) -> Result<Vec<u8>> {
         "--filter-platform",
         TARGET,
     ]);
-    let metadata: Value = serde_json::from_str(&metadata.dir(paths::root()).read()?)?;
+    Ok(serde_json::from_str(&metadata.dir(paths::root()).read()?)?)
+}
+
+/// Returns the SBOM of the crates that are linked into a program of this repository.
+pub(super) fn of(name: &str, metadata: &Value) -> Result<Vec<u8>> {
     let packages: BTreeMap<&str, &Value> = by_id(&metadata["packages"]);
     let needs: BTreeMap<&str, Vec<&str>> = by_id(&metadata["resolve"]["nodes"])
         .into_iter()

@@ -46,8 +46,10 @@ pub(super) const PARTS: &[Part] = &[
         cargo(&["fmt", "--all", "--check"]).show().map(|()| ONE)
     }),
     ("programs", |_| {
-        // They are built first, so that the quick start can run while the tests compile.
-        checkout::build(&[Cluster::programs(), vec!["rivvend"]].concat()).map(|()| ONE)
+        // They are built first, so that the quick start can run while the tests compile. The
+        // tests' own programs keep the second core busy while the operator compiles.
+        let of_tests = vec!["rivvend", "load", "measure"];
+        checkout::build(&[Cluster::programs(), of_tests].concat()).map(|()| ONE)
     }),
     (QUICK_START, |_| {
         // The chart installs the CRDs, so it needs a new cluster.

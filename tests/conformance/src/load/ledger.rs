@@ -4,9 +4,10 @@ use std::fs::{File, read_to_string};
 use std::io::Write;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use tokio::time::Instant;
 
 /// A broker's acknowledgement that `value` is at `offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,11 +147,10 @@ mod tests {
         assert_eq!(ledger.close().0, [ack]);
     }
 
-    #[test]
-    fn a_pause_in_acks_on_one_partition_is_not_counted_as_an_overall_gap() {
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_in_acks_on_one_partition_is_not_counted_as_an_overall_gap() {
         let ledger = Ledger::new(2, None).unwrap();
-        let began = Instant::now();
-        for offset in 0.. {
+        for offset in 0..5 {
             ledger
                 .record(Ack {
                     partition: 0,
@@ -158,11 +158,9 @@ mod tests {
                     value: String::new(),
                 })
                 .unwrap();
-            if began.elapsed() > Duration::from_millis(50) {
-                break;
-            }
+            tokio::time::advance(Duration::from_millis(10)).await;
         }
         let (_, gaps) = ledger.close();
-        assert!(gaps.partition_ms >= 50 && gaps.overall_ms < 50, "{gaps:?}");
+        assert_eq!((gaps.partition_ms, gaps.overall_ms), (50, 10));
     }
 }

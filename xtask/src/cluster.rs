@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     /// The programs of this checkout that every cluster runs.
-    pub(crate) fn programs() -> Vec<&'static str> {
+    fn programs() -> Vec<&'static str> {
         [
             &["rivven-operator", "volumes"],
             &images::BESIDE_OPERATOR[..],

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use rivven_sim::{Fault, Log, Session, Sim};
 use serde_json::{Value, json};
 
-use crate::level::{assert_enough, cases};
+use crate::level::{assert_enough, cases, sampled};
 use crate::restore::{restored, restores_end, written};
 use crate::support::broker::Fleet;
 use crate::support::cluster::CALL_FAULTS;
@@ -221,15 +221,14 @@ async fn crash_at_any_write_converges_to_the_same_state() {
 }
 
 /// Injects one fault at each of about `most` writes, cycling through the faults. Then injects every fault
-/// at each broker call.
+/// at each broker call. The short level runs a sample of both.
 async fn cut(operation: &Operation, most: u64) {
     let reference: Run<Fleet> = operation.play(1, |_, _| {}).await.unwrap();
     let mut plans = 0;
-    for (fault, nth) in [Fault::CutAfter, Fault::LoseReply, Fault::CutBefore]
+    let faults = [Fault::CutAfter, Fault::LoseReply, Fault::CutBefore]
         .into_iter()
-        .cycle()
-        .zip(sample(reference.writes, most))
-    {
+        .cycle();
+    for (fault, nth) in sampled(faults.zip(sample(reference.writes, most))) {
         let what = format!("{fault:?} at write {nth}");
         operation
             .same(&reference, &what, |_, session| session.on_write(nth, fault))
@@ -240,7 +239,8 @@ async fn cut(operation: &Operation, most: u64) {
         "{}, oracles 1 and 5: plans: {plans}, of {} writes",
         operation.name, reference.writes
     );
-    for nth in 1..=reference.calls {
+    let calls = sampled(1..=reference.calls);
+    for &nth in &calls {
         for fault in CALL_FAULTS {
             let what = format!("{fault:?} at call {nth}");
             operation
@@ -253,7 +253,7 @@ async fn cut(operation: &Operation, most: u64) {
     println!(
         "{}, oracles 2 and 5: plans: {} of {} calls",
         operation.name,
-        4 * reference.calls,
+        CALL_FAULTS.len() * calls.len(),
         reference.calls
     );
 }

@@ -10,7 +10,6 @@ use super::level;
 use super::schedule::Lane;
 use super::tally::{ONE, Show, Tally, count, with_test_output};
 use crate::checkout::{self, Built, Test};
-use crate::cluster::Cluster;
 use crate::shell::{self, Run, program};
 use crate::{generate, paths, quick_start, tools};
 
@@ -46,10 +45,9 @@ pub(super) const PARTS: &[Part] = &[
         cargo(&["fmt", "--all", "--check"]).show().map(|()| ONE)
     }),
     ("programs", |_| {
-        // They are built first, so that the quick start can run while the tests compile. The
-        // tests' own programs keep the second core busy while the operator compiles.
-        let of_tests = vec!["rivvend", "load", "measure"];
-        checkout::build(&[Cluster::programs(), of_tests].concat()).map(|()| ONE)
+        // They are built first, so that the quick start can run while the other tests compile. The test
+        // programs named `all` keep the second core busy while the operator compiles.
+        checkout::tests(&["--test", "all"]).map(|_| ONE)
     }),
     (QUICK_START, |_| {
         // The chart installs the CRDs, so it needs a new cluster.

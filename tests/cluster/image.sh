@@ -6,8 +6,32 @@ name=$1 entrypoint=$2 user=$3
 shift 3
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-umoci init --layout "$work/l" && umoci new --image "$work/l:t"
-for file in "$@"; do umoci insert --image "$work/l:t" "${file%%=*}" "${file#*=}"; done
-umoci config --image "$work/l:t" --config.entrypoint "$entrypoint" ${CMD:+--config.cmd "$CMD"} --config.user "$user" --os linux --architecture amd64
-skopeo copy -q "oci:$work/l:t" "docker-archive:$work/i.tar:$name"
-for socket in "$STATE"/run/node-*/containerd.sock; do ctr -a "$socket" -n k8s.io images import "$work/i.tar" >/dev/null; done
+for file in "$@"; do install -D "${file%%=*}" "$work/root${file#*=}"; done
+cd "$work"
+mkdir -p image/blobs/sha256
+
+# Stores its input as a blob, and prints the fields of the blob's descriptor.
+blob() { # media type
+  local digest
+  digest=$(tee blob | openssl sha256 -r | cut -d " " -f 1)
+  echo "\"mediaType\": \"application/vnd.oci.image.$1\", \"digest\": \"sha256:$digest\", \"size\": $(stat -c %s blob)"
+  mv blob "image/blobs/sha256/$digest"
+}
+
+# The layer is not compressed, because that would take most of the time. containerd compresses the layers of a Docker
+# archive itself, so this is an OCI archive.
+layer=$(tar -C root --sort=name --mtime=@0 -c . | blob layer.v1.tar)
+config=$(blob config.v1+json <<J
+{"architecture": "amd64", "os": "linux",
+ "config": {"Entrypoint": ["$entrypoint"], "Cmd": [$(test -z "${CMD:-}" || echo "\"$CMD\"")], "User": "$user"},
+ "rootfs": {"type": "layers", "diff_ids": ["$(grep -o 'sha256:[0-9a-f]*' <<<"$layer")"]}}
+J
+)
+manifest=$(blob manifest.v1+json <<<"{\"schemaVersion\": 2, \"config\": {$config}, \"layers\": [{$layer}]}")
+cat >image/index.json <<J
+{"schemaVersion": 2, "manifests": [{$manifest, "annotations": {"io.containerd.image.name": "$name"}}]}
+J
+echo '{"imageLayoutVersion": "1.0.0"}' >image/oci-layout
+for socket in "$STATE"/run/node-*/containerd.sock; do
+  tar -C image -c . | ctr -a "$socket" -n k8s.io images import - >/dev/null
+done

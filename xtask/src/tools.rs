@@ -40,8 +40,6 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iptables", "/usr/sbin/iptables"),
     ("iproute2", "/usr/sbin/ip"),
     ("conntrack", "/usr/sbin/conntrack"),
-    ("umoci", "/usr/bin/umoci"),
-    ("skopeo", "/usr/bin/skopeo"),
     ("catatonit", "/usr/bin/catatonit"),
     ("openssl", "/usr/bin/openssl"),
     ("python3-venv", "/usr/share/doc/python3-venv"),

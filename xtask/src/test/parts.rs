@@ -85,8 +85,7 @@ pub(super) const PARTS: &[Part] = &[
         let tests = tests()?.iter().filter(|test| {
             !is_timeless(test) && !others.iter().any(|other| test.package == package(other))
         });
-        let tally = run_all(tests, Test::run, show)?;
-        Ok(tally + count(checkout::examples()?, show)?)
+        run_all(tests, Test::run, show)
     }),
     ("alerts and dashboards", |_| monitoring()),
     (BROKER, |show| {
@@ -131,6 +130,8 @@ pub(super) const PARTS: &[Part] = &[
 
 /// The parts that only the long level has.
 pub(super) const LONG_PARTS: &[Part] = &[
+    // Only the simulator has one, but rustdoc must analyze every library to find it.
+    ("doc tests", |show| count(checkout::examples()?, show)),
     ("newest PostgreSQL", |show| {
         install_for_worker()?;
         let run = worker_tests()?

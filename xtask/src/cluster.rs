@@ -124,16 +124,18 @@ impl Cluster {
         .concat()
     }
 
-    /// Builds the cluster's tools, the released broker and the operator. Returns the broker's path.
-    pub(crate) fn build() -> Result<PathBuf> {
+    /// Builds the cluster's tools, the released broker, the operator and the programs in `also`.
+    /// Returns the broker's path.
+    pub(crate) fn build(also: &[&str]) -> Result<PathBuf> {
+        let programs = [&Self::programs(), also].concat();
         let tools = || both(tools::broker, tools::for_cluster);
-        let ((broker, ()), ()) = both(tools, || checkout::build(&Self::programs()))?;
+        let ((broker, ()), ()) = both(tools, || checkout::build(&programs))?;
         Ok(broker)
     }
 
     /// Starts the cluster if it is not up, and loads the images of the released broker and the operator.
     pub(crate) fn up(self) -> Result<()> {
-        let broker = Self::build()?;
+        let broker = Self::build(&[])?;
         if self.is_up() {
             println!("==> cluster {} is up already", self.name());
         } else {

@@ -18,10 +18,10 @@ const PIPELINE: &str = "deploy/samples/pipeline.yaml";
 
 pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     let began = Instant::now();
-    Cluster::build()?;
-    // Build the three-broker demo in the background, so that it does not delay the quick start.
-    let built =
-        (!with_pipeline).then(|| in_the_background(|| checkout::build(&["rivvend", "load"])));
+    // The test broker compiles beside the operator, and the load generator while Kubernetes starts,
+    // because neither of these steps keeps two cores busy.
+    Cluster::build(if with_pipeline { &[] } else { &["rivvend"] })?;
+    let built = (!with_pipeline).then(|| in_the_background(|| checkout::build(&["load"])));
     CLUSTER.up()?;
     install().inspect_err(|_| diagnose())?;
     let shown = || {

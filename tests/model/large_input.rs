@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::ByteString;
 use rivven_sim::Verb;
+use rivven_test_support::bounds;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value, json};
 use tracing::span::Id;
@@ -20,8 +21,7 @@ use crate::support::{World, backup, change, connect, released, status};
 /// On a busy machine even processor time grows severalfold, so the exact bound needs an idle machine. The
 /// bugs that these tests guard against took seconds.
 fn limit() -> Duration {
-    let is_exact = std::env::var_os("RIVVEN_EXACT_BOUNDS").is_some();
-    Duration::from_millis(if is_exact { 50 } else { 1000 })
+    Duration::from_millis(bounds::limit(50, 1000))
 }
 
 thread_local! {

@@ -24,7 +24,8 @@ use rivven_operator::process::probe::{ProbeError, probe};
 use rivven_operator::process::server::{bind, serve_health, serve_metrics};
 use rivven_operator::process::shutdown::{self, Stop, Stopper};
 use rivven_operator::process::topics::TopicFacts;
-use tokio::time::timeout;
+use rivven_test_support::bounds;
+use rivven_test_support::wait::in_time;
 
 const ANY_PORT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
@@ -436,7 +437,7 @@ fn a_scrape_with_ten_thousand_topics_takes_less_than_half_a_second() {
     };
     let took = (0..5).map(scrape).min().unwrap();
     println!("a scrape with 10000 topics takes {} ms", took.as_millis());
-    assert!(took < Duration::from_millis(500), "{took:?}");
+    assert!(took.as_millis() < bounds::limit(500, 5000), "{took:?}");
 }
 
 fn everything_counted() -> Metrics {
@@ -513,7 +514,7 @@ async fn the_probe_distinguishes_success_from_each_kind_of_failure() {
     let (metrics, (_stopper, stop)) = (Metrics::new("0"), shutdown::pair());
     let (addr, _server) = metrics_server(&metrics, stop).await;
     let url = |path: &str| format!("http://{addr}{path}").parse::<Uri>().unwrap();
-    let limit = Duration::from_secs(10);
+    let limit = Duration::from_mins(1);
     probe(url("/metrics"), limit).await.unwrap();
     let missing = probe(url("/nothing"), limit).await.unwrap_err();
     assert!(matches!(
@@ -544,10 +545,7 @@ async fn a_server_closes_its_port_on_shutdown() {
     let (addr, server) = metrics_server(&Metrics::new("0"), stop.clone()).await;
     assert!(!stop.is_requested());
     stopper.stop();
-    timeout(Duration::from_secs(5), server)
-        .await
-        .expect("ends")
-        .unwrap();
+    in_time(server).await.unwrap();
     assert!(stop.is_requested());
     tokio::net::TcpStream::connect(addr).await.unwrap_err();
 }
@@ -570,9 +568,7 @@ async fn work_is_drained_until_the_drain_timeout() {
 async fn dropping_the_stopper_requests_shutdown() {
     let (stopper, stop) = shutdown::pair();
     drop(stopper);
-    timeout(Duration::from_secs(5), stop.requested())
-        .await
-        .expect("ends");
+    in_time(stop.requested()).await;
     assert!(stop.is_requested());
 }
 
@@ -586,9 +582,7 @@ async fn sigterm_requests_shutdown() {
         .status()
         .unwrap();
     assert!(kill.success());
-    timeout(Duration::from_secs(5), stop.requested())
-        .await
-        .expect("asked");
+    in_time(stop.requested()).await;
 }
 
 /// The environment variable that marks the child process.
@@ -627,10 +621,7 @@ async fn a_blocked_task_does_not_prevent_process_exit() {
             .output()
             .unwrap()
     });
-    let output = timeout(shutdown::GRACE, child)
-        .await
-        .expect("ends in time")
-        .unwrap();
+    let output = in_time(child).await.unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("not everything stopped in time"));
 }

@@ -9,6 +9,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 use futures::future::join_all;
 use rivven_backup::Record;
 use rivven_backup::broker::Broker;
+use rivven_test_support::bounds;
 use rivven_test_support::seed::seed;
 use tokio::time::sleep;
 
@@ -138,8 +139,8 @@ async fn random_losses_cost_only_the_last_interval() {
         "{losses} losses: {all} records acknowledged, {missing} missing, the oldest {worst} ms before its loss; follower {kib} KiB"
     );
     assert!(kib < 64 << 10);
-    // One interval, and two seconds for a round. The short form runs beside other tests.
-    assert!(worst <= size(i64::MAX, 3000), "{worst} ms");
+    // One interval, and two seconds for a round. On a busy machine, `saved_before` bounds the loss.
+    assert!(worst <= 3000 || !bounds::are_exact(), "{worst} ms");
 }
 
 #[tokio::test]
@@ -162,7 +163,7 @@ async fn a_lone_producer_with_and_without_a_follower() {
     ratios.sort_by(f64::total_cmp);
     let median = ratios[ratios.len() / 2];
     println!("median {median:.2} of the rate");
-    assert!(median >= size(0.0, 0.9));
+    assert!(median >= size(0.0, bounds::limit(0.9, 0.3)));
 }
 
 #[tokio::test]

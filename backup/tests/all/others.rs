@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rivven_backup::Record;
 use rivven_backup::archive::{Archive, sha256};
+use rivven_test_support::bounds;
 use rivven_test_support::process::{Process, Signal, address, output};
 use rivven_test_support::servers::python;
 use rivven_test_support::wait::until;
@@ -148,6 +149,11 @@ async fn another_server_keeps_it_and_another_reader_reads_it() {
     assert!(second.everything().await == there);
 }
 
+/// The memory that a backup may take. Each topic in these tests is larger.
+fn max_kib() -> u64 {
+    bounds::limit(64, 96) * 1024
+}
+
 /// How many KiB it takes at most to save all of a broker.
 async fn memory_to_save(broker: &Released, output: &Path) -> u64 {
     let mut command = Command::new(python());
@@ -192,9 +198,8 @@ async fn backup_throughput_is_near_read_throughput_with_bounded_memory() {
     println!(
         "120000 records of some 900 bytes: read by the published client in {bare:.2?}, saved in {saved:.2?}, {ratio:.2} of the rate, with {kib} KiB"
     );
-    assert!(kib < 64 << 10, "{kib} KiB");
-    // With room for a machine that does something else meanwhile.
-    assert!(ratio > 0.5, "{ratio:.2}");
+    assert!(kib < max_kib(), "{kib} KiB");
+    assert!(ratio > bounds::limit(0.5, 0.1), "{ratio:.2}");
 }
 
 /// How long a client that writes one record after another waits for each, in order, until `end`.
@@ -248,8 +253,11 @@ async fn large_backup_has_bounded_memory_and_does_not_starve_clients() {
         at(&beside).as_secs_f64() / at(&quiet).as_secs_f64()
     });
     println!("{median:.2} and {late:.2} times as long");
-    assert!(median < 4.0, "a backup keeps others waiting");
+    assert!(
+        median < bounds::limit(4.0, 40.0),
+        "a backup keeps others waiting"
+    );
     assert_eq!(point.topics.len(), topics + 1);
     assert!(bytes > topics as u64 * 100_000_000, "{bytes}");
-    assert!(kib < 64 << 10, "{kib} KiB");
+    assert!(kib < max_kib(), "{kib} KiB");
 }

@@ -8,6 +8,7 @@ use crate::support::cluster::Clustered;
 use crate::support::{CLUSTERS, World, change, cluster, text, topic};
 use crate::terminal::{Terminal, operator};
 use rivven_sim::Sim;
+use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
 /// Sets every time in the status, and the start time of every pod, to three hours ago.
@@ -159,8 +160,8 @@ fn status_of_100_clusters_takes_under_300_ms() {
     // Retry, because the first run also loads the program, and the machine may be busy.
     let (took, printed) = (0..50)
         .map(|_| timed())
-        .find(|(took, _)| took.as_millis() < 300)
-        .expect("one in 0.3 s");
+        .find(|(took, _)| took.as_millis() < bounds::limit(300, 5000))
+        .expect("one run within the limit");
     let before = sim.log().of(crate::terminal::USER).0.len();
     let mut all: Vec<u128> = (0..9).map(|_| timed().0.as_millis()).collect();
     all.sort_unstable();

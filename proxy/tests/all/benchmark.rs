@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use rivven_protocol::{Request, Response};
+use rivven_test_support::bounds;
 use rivven_test_support::wait::in_time;
 use rivven_test_support::wire::{exchange, publish, publish_batch};
 use serde_json::json;
@@ -16,7 +17,10 @@ use crate::support::pod::Pod;
 
 const PRODUCERS: usize = 64;
 const MAX_KIB: u64 = 32 * 1024;
-const MIN_RATIO: f64 = 0.9;
+
+fn min_ratio() -> f64 {
+    bounds::limit(0.9, 0.3)
+}
 
 fn scale() -> u32 {
     std::env::var("RIVVEN_BENCHMARK_SCALE").map_or(1, |scale| scale.parse().unwrap())
@@ -91,7 +95,7 @@ async fn producers_are_measured_against_plaintext_and_take_little_memory() {
             "{PRODUCERS} {clients} producers: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB"
         );
         assert!(peak < MAX_KIB);
-        assert!(!is_checked || median >= MIN_RATIO);
+        assert!(!is_checked || median >= min_ratio());
     }
 }
 
@@ -144,7 +148,7 @@ async fn rules_are_measured_against_the_byte_relay() {
         };
         println!("{load}: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB");
         assert!(peak < MAX_KIB);
-        assert!(scale() == 1 || median >= MIN_RATIO);
+        assert!(scale() == 1 || median >= min_ratio());
     }
 }
 

@@ -15,7 +15,7 @@ use crate::wait::until;
 use crate::wire::LIMIT;
 
 /// The timeout for a change to reach all brokers.
-pub const AGREE: Duration = Duration::from_secs(20);
+pub const AGREE: Duration = Duration::from_mins(1);
 
 /// The IDs of the brokers that form a cluster.
 pub const ALL: [&str; 3] = [A, B, C];

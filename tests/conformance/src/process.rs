@@ -28,9 +28,9 @@ use crate::wire::{LIMIT, Wire};
 pub const TOKEN: &str = "conformance";
 
 /// The timeout for a broker to start serving. The released broker needs less than a second.
-const START: Duration = Duration::from_secs(30);
+const START: Duration = Duration::from_mins(2);
 /// How long a graceful stop may take; the released broker's own limit is 30 s.
-const STOP: Duration = Duration::from_secs(45);
+const STOP: Duration = Duration::from_mins(2);
 
 /// A broker, running or not. Dropping it kills the process and removes its data.
 pub struct Node {

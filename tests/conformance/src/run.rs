@@ -14,7 +14,7 @@ use crate::single::Single;
 use crate::table::Column;
 
 /// How long one check may take.
-const LIMIT: Duration = Duration::from_mins(3);
+const LIMIT: Duration = Duration::from_mins(6);
 
 /// A broker to run the checks against.
 #[derive(Clone, Debug)]

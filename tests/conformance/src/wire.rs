@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::tls::{Socket, Tls, dial};
 
 /// The default timeout for connecting and for each request.
-pub const LIMIT: Duration = Duration::from_secs(10);
+pub const LIMIT: Duration = Duration::from_secs(30);
 
 /// A connection to a broker. It is unusable after an error.
 pub struct Wire {

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use rivven_conformance::cluster::{ALL, Cluster, SPREAD, in_sync};
-use rivven_conformance::load::{run, verify_file};
-use rivven_test_support::wait::eventually;
+use rivven_conformance::load::{run_during, verify_file};
+use rivven_test_support::bounds;
+use rivven_test_support::wait::{eventually, until};
 
 /// How long a partition may go without an acknowledgement after its leader is killed.
 const FAILOVER: Duration = Duration::from_secs(3);
@@ -23,7 +24,14 @@ async fn all_in_sync(on: &Cluster) {
     }
 }
 
-/// Kills a broker once records flow, and restarts it when other brokers lead its partitions.
+/// Waits until there are more records in a partition.
+async fn flows(on: &Cluster, partition: u32) {
+    let count = async || Some(on.read("kept", partition).await.ok()?.len());
+    let before = until("the partition", count).await;
+    eventually("more records", async || count().await > Some(before + 10)).await;
+}
+
+/// Kills a broker once records flow, and restarts it when other brokers take writes for its partitions.
 async fn disrupt(on: &mut Cluster, victim: &str, acks: &Path) {
     let has_flowed = async || std::fs::metadata(acks).is_ok_and(|file| file.len() > 1000);
     eventually("records to flow", has_flowed).await;
@@ -35,6 +43,7 @@ async fn disrupt(on: &mut Cluster, victim: &str, acks: &Path) {
         })
         .await
         .unwrap();
+        flows(on, partition).await;
     }
     on.ready().await.unwrap();
 }
@@ -54,7 +63,8 @@ async fn three_replicas_with_min_isr_two_lose_nothing_and_fail_over_quickly() {
         let file = acks.path().join(victim);
         options.acks_file = Some(file.clone());
         let led_raft = on.leader().await.unwrap().id == victim;
-        let (report, ()) = futures::join!(run(&options), disrupt(&mut on, victim, &file));
+        let disruption = Box::pin(disrupt(&mut on, victim, &file));
+        let (report, ()) = run_during(&options, disruption).await;
         let report = report.unwrap();
         report.is_intact().expect(victim);
         assert!(
@@ -73,8 +83,9 @@ async fn three_replicas_with_min_isr_two_lose_nothing_and_fail_over_quickly() {
     }
     // One of the three failovers may take twice as long, because the machine may be busy.
     silences.sort_unstable();
+    let limit = bounds::limit(FAILOVER, 5 * FAILOVER).as_millis();
     assert!(
-        silences[1] <= FAILOVER.as_millis() && silences[2] <= 2 * FAILOVER.as_millis(),
+        silences[1] <= limit && silences[2] <= 2 * limit,
         "{silences:?} ms"
     );
     // Records acknowledged in earlier rounds must also have survived the later kills.

@@ -33,11 +33,6 @@ use tokio::sync::Mutex;
 
 use operator::Operator;
 
-/// Returns true if the operator is the release build and no other test runs.
-pub fn has_exact_bounds() -> bool {
-    std::env::var_os("RIVVEN_EXACT_BOUNDS").is_some()
-}
-
 /// A variable that `cargo xtask e2e` sets.
 pub fn variable(name: &str) -> Result<String> {
     std::env::var(name).with_context(|| {

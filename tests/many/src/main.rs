@@ -18,6 +18,7 @@ use kube::{Api, Client, ResourceExt};
 use rivven_e2e::audit::Mark;
 use rivven_e2e::{Place, operator, variable, wait};
 use rivven_operator::api::{Phase, RivvenTopic};
+use rivven_test_support::bounds;
 use serde_json::json;
 use tokio::process::Command;
 
@@ -136,7 +137,7 @@ async fn measure(
         few(&requests)
     );
     // The time includes the operator's startup, which matters more when there are few topics.
-    let least = if count < 1000 { 0.5 } else { 0.8 };
+    let least = bounds::limit(if count < 1000 { 0.5 } else { 0.8 }, 0.1);
     ensure!(
         rate >= least * slower,
         "{rate:.1} a second is less than {least} of {slower:.1}"

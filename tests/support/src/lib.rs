@@ -6,6 +6,7 @@
     reason = "helpers of tests fail as tests do"
 )]
 
+pub mod bounds;
 pub mod certificates;
 pub mod process;
 pub mod seed;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
 use futures::future::join_all;
+use rivven_test_support::bounds;
 
 use crate::support::broker::Broker;
 use crate::support::minio::Minio;
@@ -54,6 +55,7 @@ async fn the_s3_sink_keeps_up_with_a_bare_consumer() {
     // Other load on the machine can slow either side. So the short form needs one passing round out of
     // five, and the long form three.
     let mut missing = if scale() == 1 { 1 } else { 3 };
+    let least = bounds::limit(0.8, 0.25);
     for round in 0..5 {
         let (started, mut read) = (Instant::now(), 0);
         broker
@@ -70,10 +72,10 @@ async fn the_s3_sink_keeps_up_with_a_bare_consumer() {
             sink / bare
         );
         assert!(peak < MAX_MIB);
-        missing -= u32::from(sink / bare >= 0.8);
+        missing -= u32::from(sink / bare >= least);
         if missing == 0 {
             return;
         }
     }
-    panic!("the sink is slower than 0.8 of the consumer");
+    panic!("the sink is slower than {least} of the consumer");
 }

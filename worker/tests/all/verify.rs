@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use mysql_async::prelude::Queryable;
 use rivven_protocol::{BatchRecord, MessageData, Request, Response};
+use rivven_test_support::bounds;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -334,7 +335,7 @@ async fn a_large_table_needs_little_memory_and_gives_way_to_ddl() {
         until("the second pass", has_finished_a_pass).await;
         let peak = verify.peak_mib();
         println!("{engine:?}: {peak} MiB");
-        assert!(peak < 75, "{peak} MiB");
+        assert!(peak < bounds::limit(75, 90), "{peak} MiB");
         assert_eq!(verify.exit_code().await, Some(1));
         let log = verify.log();
         assert!(log.contains("700000 missing, 0 extra"), "{log}");

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{A, ALL, B, C, Cluster, SPREAD, create_topic, in_sync};
+use crate::cluster::{A, AGREE, ALL, B, C, Cluster, SPREAD, create_topic, in_sync};
 use crate::expect::same;
-use crate::load::run;
+use crate::load::run_during;
 use crate::wait::until;
 
 pub(super) async fn raft(on: &mut Cluster) -> Result<()> {
     let leader = on.leader().await?.id.clone();
     on.node(&leader)?.kill().await?;
-    let next = until("another leader", Duration::from_secs(20), || async {
+    let next = until("another leader", AGREE, || async {
         let next = on.leader().await?.id.clone();
         ensure!(next != leader);
         Ok(next)
@@ -66,7 +66,7 @@ pub(super) async fn load(on: &mut Cluster) -> Result<()> {
             ensure!(records > 5, "{records} records");
             Ok(())
         };
-        until("records flow", Duration::from_secs(5), flows).await?;
+        until("records flow", AGREE, flows).await?;
         let dead = on.leader_of("failover-load", 0).await?.id.clone();
         on.node(&dead)?.kill().await?;
         on.shows("failover-load", 0, "led by another", |p| {
@@ -75,7 +75,7 @@ pub(super) async fn load(on: &mut Cluster) -> Result<()> {
         .await?;
         on.ready().await
     };
-    let (report, disrupted) = futures::join!(run(&options), disruption);
+    let (report, disrupted) = run_during(&options, Box::pin(disruption)).await;
     disrupted.context("while under load")?;
     let report = report?;
     report.is_intact()?;

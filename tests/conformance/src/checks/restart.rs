@@ -114,7 +114,7 @@ async fn records_flow(address: &str, topic: &str) -> Result<()> {
         let mut client = rivven_client::Client::connect(address).await?;
         anyhow::Ok(client.get_offset_bounds(topic, 2).await?.1)
     };
-    let limit = Duration::from_secs(30);
+    let limit = Duration::from_mins(2);
     let before = until("the topic", limit, end).await?;
     let flows = || async {
         ensure!(end().await? > before + 50);

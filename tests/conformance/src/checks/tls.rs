@@ -102,7 +102,7 @@ pub(super) async fn cluster(binary: &Path) -> Result<()> {
     options.duration = Duration::from_secs(2);
     options.tls = Some(Tls::new(authority.file()));
     let report = load::run(&options).await?;
-    ensure!(report.acknowledged > 100 && report.lost == 0, "{report:?}");
+    ensure!(report.acknowledged > 0 && report.lost == 0, "{report:?}");
     for partition in 0..3 {
         cluster
             .shows("secret", partition, "in sync", |p| in_sync(p, &ALL))

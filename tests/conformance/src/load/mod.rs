@@ -11,7 +11,7 @@ mod route;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::tls::Tls;
 use crate::wait::{PACE, until};
+use crate::wire::LIMIT;
 
 pub use bulk::{Bulk, Checked};
 pub use ledger::{Ack, Gaps, Ledger};
@@ -90,7 +91,7 @@ impl Options {
 /// Produces until the duration is over, then reads back.
 pub async fn run(options: &Options) -> Result<Report> {
     let routes = routes(options);
-    until("the topic", options.patience, || {
+    until("the topic", options.patience.max(LIMIT), || {
         routes.topic(options.partitions)
     })
     .await?;
@@ -105,6 +106,24 @@ pub async fn run(options: &Options) -> Result<Report> {
     })
 }
 
+/// Like [`run`], but also produces until `work` has ended, which on a slow machine can be after the duration.
+pub async fn run_during<T>(
+    options: &Options,
+    work: impl Future<Output = T>,
+) -> (Result<Report>, T) {
+    let extended = Options {
+        duration: Duration::from_hours(1),
+        stop: Arc::default(),
+        ..options.clone()
+    };
+    let work = Box::pin(async {
+        let (output, ()) = futures::join!(work, sleep(options.duration));
+        extended.stop.store(true, Ordering::Relaxed);
+        output
+    });
+    futures::join!(Box::pin(run(&extended)), work)
+}
+
 /// Verifies the acknowledgements that an earlier run wrote to a file.
 pub async fn verify_file(options: &Options, acks: &Path) -> Result<Report> {
     let acks = ledger::read(acks)?;
@@ -117,7 +136,7 @@ pub async fn verify_file(options: &Options, acks: &Path) -> Result<Report> {
 pub async fn verify(options: &Options, acks: &[Ack]) -> Result<Comparison> {
     let (routes, end) = (routes(options), Instant::now() + options.patience);
     loop {
-        let read = until("reading back", options.patience, || {
+        let read = until("reading back", options.patience.max(LIMIT), || {
             read_all(&routes, options.partitions)
         })
         .await?;

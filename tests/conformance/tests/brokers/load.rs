@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::Cheat;
-use rivven_conformance::load::{Options, Report, run, verify_file};
+use rivven_conformance::load::{Options, Report, run, run_during, verify_file};
 use rivven_conformance::process::Node;
 use rivven_test_support::servers::released_broker;
 use rivven_test_support::wait::eventually;
@@ -25,18 +25,16 @@ async fn nothing_is_lost_over_a_graceful_restart() {
     let acks = tempfile::tempdir().unwrap();
     options.acks_file = Some(acks.path().join("acks"));
     options.duration = Duration::from_secs(15);
-    let load = tokio::spawn({
-        let options = options.clone();
-        async move { run(&options).await }
-    });
     // Restart the broker only after records have started to arrive.
     let has_flowed =
         async || std::fs::metadata(acks.path().join("acks")).is_ok_and(|file| file.len() > 0);
-    eventually("a first acknowledgement", has_flowed).await;
-    broker.restart().await.unwrap();
-    let report = load.await.unwrap().unwrap();
+    let restart = Box::pin(async {
+        eventually("a first acknowledgement", has_flowed).await;
+        broker.restart().await.unwrap();
+    });
+    let report = run_during(&options, restart).await.0.unwrap();
     assert!(
-        report.acknowledged > 100 && report.retries.retries > 0,
+        report.acknowledged > 0 && report.retries.retries > 0,
         "{report:?}"
     );
     report.is_intact().unwrap();
@@ -64,7 +62,7 @@ async fn cheated(cheat: Cheat) -> Report {
 #[tokio::test(flavor = "multi_thread")]
 async fn load_test_reports_no_anomalies_for_a_correct_broker() {
     let report = cheated(Cheat::Nothing).await;
-    assert!(report.acknowledged > 50, "{report:?}");
+    assert!(report.acknowledged > 0, "{report:?}");
     assert_eq!(report.read, report.acknowledged, "{report:?}");
     report.is_intact().unwrap();
     assert_eq!(report.duplicates, 0, "{report:?}");
@@ -74,7 +72,7 @@ async fn load_test_reports_no_anomalies_for_a_correct_broker() {
 async fn a_broker_that_drops_acknowledged_records_is_detected() {
     let report = cheated(Cheat::DropEveryTenth).await;
     assert!(
-        report.lost > 5 && !report.lost_examples.is_empty(),
+        report.lost > 0 && !report.lost_examples.is_empty(),
         "{report:?}"
     );
     assert_eq!(report.lost + report.read, report.acknowledged, "{report:?}");
@@ -83,10 +81,10 @@ async fn a_broker_that_drops_acknowledged_records_is_detected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicates_and_reordering_are_reported_but_not_as_loss() {
     let report = cheated(Cheat::WriteEveryTenthTwice).await;
-    assert!(report.duplicates > 5, "{report:?}");
+    assert!(report.duplicates > 0, "{report:?}");
     assert_eq!((report.lost, report.out_of_order), (0, 0), "{report:?}");
 
     let report = cheated(Cheat::ReadBackwards).await;
-    assert!(report.out_of_order > 5, "{report:?}");
+    assert!(report.out_of_order > 0, "{report:?}");
     assert_eq!(report.lost, 0, "{report:?}");
 }

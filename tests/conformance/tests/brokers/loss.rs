@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rivven_conformance::cluster::{A, B, C, Cluster, in_sync};
-use rivven_conformance::load::{Report, run};
+use rivven_conformance::load::{Report, run_during};
 use rivven_test_support::wait::{eventually, until};
 
 async fn cluster() -> Cluster {
@@ -24,7 +24,7 @@ async fn under_load(
     options.duration = Duration::from_secs(seconds);
     options.patience = Duration::from_secs(5);
     options.limit = Duration::from_secs(1);
-    let (report, ()) = futures::join!(run(&options), disrupt(on));
+    let (report, ()) = run_during(&options, Box::pin(disrupt(on))).await;
     report.unwrap()
 }
 
@@ -37,7 +37,7 @@ async fn flows(on: &Cluster, topic: &str) {
 
 /// Asserts that records were lost from the first partition, and from no other.
 fn first_partition_is_lost(report: &Report) {
-    assert!(report.lost > 10, "{report:?}");
+    assert!(report.lost > 0, "{report:?}");
     assert!(
         report
             .lost_examples

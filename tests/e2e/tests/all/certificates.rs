@@ -12,6 +12,7 @@ use rivven_conformance::tls::Tls;
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::Phase;
+use rivven_test_support::bounds;
 use rivven_test_support::certificates::Ca;
 use serde_json::{Value, json};
 
@@ -23,11 +24,7 @@ const RESYNC: &str = "resyncSeconds=10";
 /// How long writes may stall. When other tests run too, the limit is looser and proves only that
 /// writes did not wait for the operator to read a Secret again.
 fn allowed_silence() -> Duration {
-    Duration::from_secs(if rivven_e2e::has_exact_bounds() {
-        2
-    } else {
-        20
-    })
+    Duration::from_secs(bounds::limit(2, 20))
 }
 
 /// Writes a new broker certificate into the brokers' TLS Secret.

@@ -160,7 +160,7 @@ async fn a_helm_release_creates_a_cluster_and_topics_that_accept_a_record() -> R
         orders.status.and_then(|status| status.partitions) == Some(2),
         "as its values say"
     );
-    let tested = helm(&["test", "shop", "--namespace", &namespace, "--timeout", "1m"]).await?;
+    let tested = helm(&["test", "shop", "--namespace", &namespace, "--timeout", "3m"]).await?;
     ensure!(tested.contains("Succeeded"), "{tested}");
     helm(&["uninstall", "shop", "--namespace", &namespace]).await?;
     place.done().await

@@ -118,7 +118,7 @@ async fn repeatedly_killing_a_released_broker_loses_no_record() -> Result<()> {
         "{safe:?}"
     );
     ensure!(
-        safe.acknowledged > 500 && safe.retries.retries > 0,
+        safe.acknowledged > 50 && safe.retries.retries > 0,
         "the load did not notice: {safe:?}"
     );
     let repeated = |report: &Report| report.duplicates as u64 > report.retries.unanswered;

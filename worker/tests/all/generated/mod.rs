@@ -24,7 +24,7 @@ const TABLES: usize = 3;
 /// The table whose column `k` is masked. The others exclude `secret`.
 const MASKED: usize = 2;
 /// How long a table may differ, because a source notices some DDL only at its next look.
-const PATIENCE: Duration = Duration::from_mins(1);
+const PATIENCE: Duration = Duration::from_mins(3);
 
 #[tokio::test]
 async fn postgres() {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
+use rivven_test_support::bounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -456,7 +457,8 @@ async fn a_large_copy_runs_in_bounded_memory_without_blocking_statements() {
             start.elapsed()
         );
         assert!(peak < 128 && report["errors_count"] == 0, "{report}");
-        assert!(!is_long() || longest < Duration::from_secs(1));
+        // A lock for the whole copy would block a statement for minutes.
+        assert!(!is_long() || longest < Duration::from_secs(bounds::limit(1, 20)));
         let (mut client, mut values) = (broker.connect().await, vec![None; count as usize]);
         for partition in 0..2 {
             let apply = |page: Vec<rivven_protocol::MessageData>| {

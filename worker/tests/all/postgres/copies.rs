@@ -1,5 +1,6 @@
 //! Table copies in chunks, while the application keeps writing.
 
+use rivven_test_support::bounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -249,7 +250,8 @@ async fn large_copy(identity: &str) {
             .contains(&format!("copied {} rows", narrow + wide))
     );
     if is_long {
-        assert!(longest.parse::<f64>().unwrap() < 1.0);
+        // A lock for the whole copy would block a statement for minutes.
+        assert!(longest.parse::<f64>().unwrap() < bounds::limit(1.0, 20.0));
     } else {
         cdc.database.published().await;
         cdc.converges("t").await;

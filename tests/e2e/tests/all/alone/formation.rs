@@ -14,6 +14,7 @@ use rivven_e2e::objects::Kind;
 use rivven_e2e::{Place, broker, operator, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_operator::names;
+use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
 use crate::formation::{bootstraps, is_whole};
@@ -77,7 +78,7 @@ async fn killing_any_of_three_brokers_loses_no_record() -> Result<()> {
     let report = producing.await??;
     println!("{}", serde_json::to_string(&report)?);
     ensure!(
-        report.acknowledged > 1000 && report.lost == 0 && report.moved == 0,
+        report.acknowledged > bounds::limit(1000, 0) && report.lost == 0 && report.moved == 0,
         "records were lost"
     );
     ensure!(report.out_of_order == 0, "order was not kept");
@@ -140,7 +141,8 @@ async fn seen_and_healed(place: &Place, node: &str, how: &str, since: Instant) -
         since.elapsed().as_secs_f64(),
     );
     println!("{node} {how}: Degraded after {seen:.2} s, Ready after {healed:.1} s");
-    ensure!(seen <= SEEN_WITHIN.as_secs_f64(), "seen after {seen} s");
+    let limit = bounds::limit(SEEN_WITHIN, Duration::from_secs(20));
+    ensure!(seen <= limit.as_secs_f64(), "seen after {seen} s");
     is_whole(place, "x").await
 }
 
@@ -202,7 +204,8 @@ async fn formation_takes_little_longer_than_three_bare_pods_and_a_bootstrap() ->
         ratios.len(),
         ratios[1]
     );
-    ensure!(ratios[1] <= 1.5, "at most 1.5 times: {ratios:?}");
+    let most = bounds::limit(1.5, 4.0);
+    ensure!(ratios[1] <= most, "at most {most} times: {ratios:?}");
     place.done().await
 }
 

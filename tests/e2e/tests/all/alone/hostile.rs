@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use rivven_e2e::{Place, operator, wait};
 use rivven_operator::api::{Phase, RivvenBackup, RivvenCluster, RivvenConnect};
+use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
 /// The chart values that let an annotation trigger a panic in the operator.
@@ -31,7 +32,7 @@ pub async fn delays_nobody(quiet: &Place, clusters: usize) -> Result<()> {
         "{SAMPLES} changes of {clusters} clusters, median: {without:.2?} without hostile objects, {beside:.2?} with them, ratio {ratio:.2}; the operator had up to {} KiB",
         operator::peak_kib()?
     );
-    ensure!(ratio <= 2.0, "ratio {ratio:.2}");
+    ensure!(ratio <= bounds::limit(2.0, 10.0), "ratio {ratio:.2}");
     ensure!(last_exit(quiet).await?.is_none(), "the operator restarted");
     team.done().await
 }

@@ -71,11 +71,16 @@ async fn a_lease_write_with_a_stale_resource_version_is_rejected() {
 #[tokio::test]
 async fn a_leader_releases_the_lease_and_another_takes_over() {
     let (client, name) = (rivven_e2e::client().await.unwrap(), lease_name());
+    // The lease outlasts the test, so only its release lets the other take over.
     let timing = Timing {
-        lease: Duration::from_secs(3),
-        renew_deadline: Duration::from_secs(2),
-        retry: Duration::from_millis(200),
+        lease: Duration::from_mins(10),
+        renew_deadline: Duration::from_mins(5),
+        // Also the timeout of the release.
+        retry: Duration::from_secs(30),
     };
+    // An elector that has to create the Lease waits for the renew deadline before it leads.
+    let store = KubeLease::new(client.clone(), "default", &name);
+    store.create(held_by("")).await.unwrap();
     let start = || {
         let (elector, leadership) = Elector::new(
             KubeLease::new(client.clone(), "default", &name),
@@ -89,16 +94,17 @@ async fn a_leader_releases_the_lease_and_another_takes_over() {
             stopper,
         )
     };
-    let limit = Duration::from_secs(20);
+    let limit = Duration::from_mins(2);
     let (first, leads, stop_first) = start();
     timeout(limit, leads.wait_until_leader())
         .await
         .expect("leads");
-    let (second, follows, stop_second) = start();
-    assert!(leads.may_write() && !follows.may_write());
+    assert!(leads.may_write());
+    let before = store.get().await.unwrap().unwrap().spec.unwrap();
 
     stop_first.stop();
     assert_eq!(first.await.unwrap(), End::Stopped);
+    let (second, follows, stop_second) = start();
     timeout(limit, follows.wait_until_leader())
         .await
         .expect("takes over");
@@ -112,7 +118,7 @@ async fn a_leader_releases_the_lease_and_another_takes_over() {
             .spec
             .unwrap()
             .lease_transitions,
-        Some(1)
+        Some(before.lease_transitions.unwrap_or_default() + 1)
     );
     stop_second.stop();
     assert_eq!(second.await.unwrap(), End::Stopped);

@@ -9,6 +9,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::Api;
 use rivven_e2e::{Place, operator, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
+use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -63,7 +64,8 @@ async fn a_cluster_becomes_ready_almost_as_fast_as_a_bare_pod() -> Result<()> {
     println!(
         "medians: apply to Ready {with:.2} s, the StatefulSet alone {alone:.2} s, ratio {ratio:.2}"
     );
-    ensure!(ratio <= 1.5, "at most 1.5 times: {ratio:.2}");
+    let most = bounds::limit(1.5, 4.0);
+    ensure!(ratio <= most, "at most {most} times: {ratio:.2}");
     place.done().await
 }
 

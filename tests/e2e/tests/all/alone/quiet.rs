@@ -14,6 +14,7 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use rivven_e2e::objects::Kind;
 use rivven_e2e::{Place, audit::Mark, operator, wait};
 use rivven_operator::api::{Phase, RivvenCluster, RivvenConnect};
+use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
 use super::hostile;
@@ -37,19 +38,20 @@ async fn idle_clusters_cause_no_requests_and_stay_responsive() -> Result<()> {
     let (resident, data) = (operator::resident_kib()?, operator::anonymous_kib()?);
     println!("1 idle cluster: {resident} KiB resident, of which {data} KiB are not the program");
     // The release binary adds less than 20 MiB of resident memory. The test build is larger.
+    let most = bounds::limit(12, 32);
     ensure!(
-        data < 12 * 1024,
-        "at most 12 MiB with one cluster: {data} KiB"
+        data < most * 1024,
+        "at most {most} MiB with one cluster: {data} KiB"
     );
     ensure!(
-        resident < 32 * 1024 || !rivven_e2e::has_exact_bounds(),
+        resident < 32 * 1024 || !bounds::are_exact(),
         "at most 32 MiB with one cluster: {resident} KiB"
     );
     make(&place, 1..clusters).await?;
     let resident = operator::resident_kib()?;
     println!("{clusters} idle clusters: {resident} KiB resident");
     silent(&place, clusters, window).await?;
-    // The overload stages measure latency, so they need an idle machine. The simulated `tenants::`,
+    // The overload stages take minutes. The simulated `tenants::`,
     // `panics::` and `large_input::` are their short forms.
     if is_long {
         Box::pin(hostile::delays_nobody(&place, clusters)).await?;
@@ -235,7 +237,7 @@ async fn served_beside_the_careless(
     let changes = async {
         let mut n = 0;
         // Always wait for the last change, however long it takes.
-        while !over.get() {
+        while !over.get() || n < clusters {
             let name = format!("c{}", n % clusters);
             let spec = json!({ "spec": { "minReadySeconds": 1 + n / clusters % 2 } });
             let changed = api
@@ -268,8 +270,9 @@ async fn served_beside_the_careless(
         "beside careless teams: {} changes of {clusters} quiet clusters seen after {median:.2?}, at most {worst:.2?}; the operator had up to {peak} KiB",
         took.len()
     );
-    ensure!(took.len() >= clusters, "only {} changes", took.len());
-    ensure!(worst < SERVED, "a change was seen after {worst:.2?}");
+    // A change that queued behind the slow broker's topics would wait for more than a minute.
+    let limit = bounds::limit(SERVED, Duration::from_secs(20));
+    ensure!(worst < limit, "a change was seen after {worst:.2?}");
     ensure!(peak < LIMIT_KIB, "{peak} KiB");
     careless.end().await
 }

@@ -126,7 +126,7 @@ async fn install(client: &Client) {
             .unwrap();
         let name = crd.name_any();
         let established = await_condition(api.clone(), &name, conditions::is_crd_established());
-        tokio::time::timeout(Duration::from_secs(30), established)
+        tokio::time::timeout(Duration::from_mins(3), established)
             .await
             .expect("the CRD is established")
             .unwrap();

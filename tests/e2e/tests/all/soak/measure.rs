@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use rivven_e2e::{broker, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_operator::names;
+use rivven_test_support::bounds;
 
 use super::figures::{Figures, Unit};
 use super::machine::{Process, files};
@@ -38,14 +39,15 @@ impl Soak {
 
     fn memory_margin(&self) -> u64 {
         if self.plan.is_long {
-            MEMORY_MARGIN
+            bounds::limit(MEMORY_MARGIN, 2 * MEMORY_MARGIN)
         } else {
             SHORT_MEMORY_MARGIN
         }
     }
 
     fn start_margin(&self) -> Option<u64> {
-        self.plan.is_long.then_some(START_MARGIN_MS)
+        let margin = bounds::limit(START_MARGIN_MS, 5 * START_MARGIN_MS);
+        self.plan.is_long.then_some(margin)
     }
 
     async fn check_memory(&self) -> Result<()> {

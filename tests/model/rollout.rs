@@ -7,7 +7,7 @@ use crate::level::{assert_enough, cases};
 use crate::support::cluster::{CALL_FAULTS, Clustered};
 use crate::support::play::differ_nowhere;
 use crate::support::{
-    CLUSTERS, SETS, TOPICS, World, as_wanted, assert_phase, assert_reason, change, cluster,
+    CLUSTERS, EVENTS, SETS, TOPICS, World, as_wanted, assert_phase, assert_reason, change, cluster,
     clustered, items, status, topic, until, until_reason,
 };
 use rivven_sim::{Behaviour, Fault, Key, Matcher, Session, Verb};
@@ -384,4 +384,27 @@ async fn a_step_that_keeps_failing_is_reported_once_and_retried_with_back_off() 
         took >= quick + std::time::Duration::from_secs(10),
         "tried with back-off"
     );
+}
+
+/// A drain can delete the pod between the observation and the eviction.
+#[tokio::test(start_paused = true)]
+async fn an_eviction_that_finds_no_pod_is_not_reported_as_a_failure() {
+    let warnings = async |code| {
+        let (world, session) = serving().await;
+        let since = world.log().effective().0.len();
+        let evictions = Matcher {
+            subresource: Some("eviction".to_owned()),
+            ..Matcher::plural("pods")
+        };
+        session.on(evictions, 1, Fault::Answer(code));
+        change(&world, &json!({ "config": { "logLevel": "debug" } }));
+        until(&world, "an eviction", |_| {
+            !evicted(&world, since).is_empty()
+        })
+        .await;
+        let types = world.each(EVENTS, "/type");
+        types.iter().filter(|it| *it == "Warning").count()
+    };
+    assert!(warnings(500).await > 0);
+    assert_eq!(warnings(404).await, 0);
 }

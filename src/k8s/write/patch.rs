@@ -82,8 +82,7 @@ impl Executor {
             ..EvictParams::default()
         };
         let api = self.api::<Pod>(namespace);
-        api.evict(pod, &params).await?;
-        Ok(())
+        conflict_if_gone(api.evict(pod, &params).await)
     }
 
     pub(crate) async fn set_finalizer<K: Namespaced>(

@@ -40,10 +40,17 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
+  {{- with $spec.imagePullSecrets }}
+  imagePullSecrets:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
   securityContext:
     runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
+    {{- $ids := $spec.securityContext | default dict }}
+    {{- if not $ids.assignedByPlatform }}
+    runAsUser: {{ $ids.runAsUser | default 65532 | int64 }}
+    runAsGroup: {{ $ids.fsGroup | default 65532 | int64 }}
+    {{- end }}
     seccompProfile:
       type: RuntimeDefault
   containers:

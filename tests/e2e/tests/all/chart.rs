@@ -14,6 +14,10 @@ fn chart() -> Result<String> {
 
 /// The cluster spec that these values render.
 async fn spec(values: &Value) -> Result<Value> {
+    spec_in("templates/cluster.yaml", values).await
+}
+
+async fn spec_in(template: &str, values: &Value) -> Result<Value> {
     let mut file = tempfile::NamedTempFile::new()?;
     file.write_all(values.to_string().as_bytes())?;
     let file = file.path().to_str().context("a path")?;
@@ -22,13 +26,37 @@ async fn spec(values: &Value) -> Result<Value> {
         "--kube-version",
         "1.28.0",
         "--show-only",
-        "templates/cluster.yaml",
+        template,
         "--values",
         file,
     ];
     let all = helm(&[&["template", "rivven", &chart][..], &only].concat()).await?;
     let object: Value = serde_saphyr::from_str(&all)?;
     Ok(object["spec"].clone())
+}
+
+#[tokio::test]
+async fn the_test_pod_has_the_user_and_pull_secrets_of_its_cluster() -> Result<()> {
+    let secrets = json!([{ "name": "registry" }]);
+    for (ids, user, group) in [
+        (json!({}), Some(65532), Some(65532)),
+        (
+            json!({ "runAsUser": 1_000_680_000, "fsGroup": 7 }),
+            Some(1_000_680_000),
+            Some(7),
+        ),
+        (json!({ "assignedByPlatform": true }), None, None),
+    ] {
+        let values = json!({ "cluster": { "securityContext": ids, "imagePullSecrets": secrets } });
+        let pod = spec_in("templates/tests/record.yaml", &values).await?;
+        let context = &pod["securityContext"];
+        assert_eq!(
+            [&context["runAsUser"], &context["runAsGroup"]],
+            [&json!(user), &json!(group)]
+        );
+        assert_eq!(pod["imagePullSecrets"], secrets);
+    }
+    Ok(())
 }
 
 #[tokio::test]

@@ -78,7 +78,11 @@ impl S3 {
         }
         let builder = builder
             .with_virtual_hosted_style_request(self.force_path_style == Some(false))
-            .with_client_options(options(endpoint, ca)?)
+            .with_client_options(options(
+                endpoint,
+                ca,
+                self.use_environment.then_some("AWS_"),
+            )?)
             .with_retry(retry());
         let store = rivven_bucket::s3(builder, bucket, OPTIONS);
         Ok(Box::new(store.context(
@@ -121,7 +125,11 @@ impl Gcs {
         }
         let builder = builder
             .with_bucket_name(bucket)
-            .with_client_options(options(endpoint, ca)?)
+            .with_client_options(options(
+                endpoint,
+                ca,
+                self.use_environment.then_some("GOOGLE_"),
+            )?)
             .with_retry(retry());
         let store = rivven_bucket::google(builder, OPTIONS);
         // The cause is dropped because it can quote the key.
@@ -162,7 +170,11 @@ impl Azure {
         }
         let builder = builder
             .with_container_name(container)
-            .with_client_options(options(endpoint, ca)?)
+            .with_client_options(options(
+                endpoint,
+                ca,
+                self.use_environment.then_some("AZURE_"),
+            )?)
             .with_retry(retry());
         let store = rivven_bucket::azure(builder, OPTIONS);
         Ok(Box::new(store.context(
@@ -200,13 +212,31 @@ fn endpoint<'a>(name: &str, value: Option<&'a str>) -> Result<Option<&'a str>> {
     Ok(value)
 }
 
-/// `ca` replaces the system's CAs.
-fn options(endpoint: Option<&str>, ca: Option<&str>) -> Result<ClientOptions> {
-    let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http:"));
-    let options = ClientOptions::new()
-        .with_timeout(Duration::from_mins(2))
-        .with_allow_http(is_plain)
-        .with_no_system_certificates(is_plain || ca.is_some());
+/// `ca` replaces the system's CAs. These options replace those that `from_env` has put into a builder,
+/// so the variables with the provider's `prefix` are read again. The sink's own settings override them.
+fn options(
+    endpoint: Option<&str>,
+    ca: Option<&str>,
+    prefix: Option<&str>,
+) -> Result<ClientOptions> {
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let key = name.to_str()?.strip_prefix(prefix?)?.to_ascii_lowercase();
+        Some((key.parse().ok()?, value.into_string().ok()?))
+    });
+    let defaults = ClientOptions::new().with_timeout(Duration::from_mins(2));
+    let mut options = variables.fold(defaults, |options, (key, value)| {
+        options.with_config(key, value)
+    });
+    if endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http:")) {
+        options = options
+            .with_allow_http(true)
+            .with_no_system_certificates(true);
+    }
+    if ca.is_some() {
+        options = options
+            .with_no_system_certificates(true)
+            .with_allow_invalid_certificates(false);
+    }
     let roots = Certificate::from_pem_bundle(ca.unwrap_or_default().as_bytes())
         .context("ca_cert is invalid; give it as PEM")?;
     Ok(roots

@@ -63,6 +63,44 @@ async fn every_format_gives_readable_objects_despite_a_store_outage() {
 }
 
 #[tokio::test]
+async fn client_settings_come_from_the_environment_only_with_use_environment() {
+    let broker = Broker::start().await;
+    broker.publish("t", 0, ["7"]).await;
+    let key = json!({ "disable_oauth": true, "client_email": "", "private_key": "", "private_key_id": "" }).to_string();
+    // With these credentials, no client asks a metadata service.
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "private"),
+        ("AWS_USER_AGENT", "s3"),
+        ("GOOGLE_SERVICE_ACCOUNT_KEY", &key),
+        ("GOOGLE_USER_AGENT", "gcs"),
+        ("AZURE_STORAGE_ACCOUNT_NAME", "shop"),
+        ("AZURE_STORAGE_SAS_KEY", "?sv=1&sig=private"),
+        ("AZURE_USER_AGENT", "azure"),
+    ];
+    let from_environment =
+        ["s3", "gcs", "azure"].map(|provider| (provider, json!({ "use_environment": true })));
+    let with_key = (
+        "s3",
+        json!({ "access_key_id": "id", "secret_access_key": "private" }),
+    );
+    for (n, (provider, mut login)) in from_environment.into_iter().chain([with_key]).enumerate() {
+        let (store, group) = (Receiver::start(accept).await, format!("g{n}"));
+        login["endpoint"] = json!(store.url());
+        let config = json!({ "bucket": "lake", "batch_size": 1, provider: login });
+        let config = json!({ "sinks": { "out": sink(provider, &group, "t", &config) } });
+        let _worker = Worker::with_environment(&broker, config, &variables);
+        broker.drained(&group, "t").await;
+        let is_applied = store.accepted()[0].headers()["user-agent"] == provider;
+        assert_eq!(
+            is_applied,
+            login["use_environment"] == true,
+            "{provider}: {login}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn gcs_and_azure_upload_to_a_stand_in() {
     let broker = Broker::start().await;
     broker.publish("t", 0, ["7"]).await;

@@ -58,7 +58,15 @@ impl Worker {
             .await;
     }
 
-    pub(crate) fn start(broker: &Broker, mut config: Value) -> Self {
+    pub(crate) fn start(broker: &Broker, config: Value) -> Self {
+        Self::with_environment(broker, config, &[])
+    }
+
+    pub(crate) fn with_environment(
+        broker: &Broker,
+        mut config: Value,
+        variables: &[(&str, &str)],
+    ) -> Self {
         let (health, metrics) = (address(), address());
         let listener =
             |at: SocketAddr| json!({ "enabled": true, "address": at.ip(), "port": at.port() });
@@ -83,6 +91,7 @@ impl Worker {
         command
             .env_clear()
             .envs(ENVIRONMENT)
+            .envs(variables.iter().copied())
             .arg("--config")
             .arg(file.path())
             .arg("run");

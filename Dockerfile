@@ -1,6 +1,8 @@
 # The operator's image, for the architecture that it is built on: docker build -t localhost/rivven-operator:dev .
 # An image with only the worker, which the operator's image has too: docker build -t rivven-worker --target worker .
-FROM rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082 AS source
+# Docker needs BuildKit for the cache mounts: before version 23, set DOCKER_BUILDKIT=1.
+ARG BUILDER=rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082
+FROM $BUILDER AS source
 WORKDIR /source
 COPY . .
 ENV RUSTFLAGS="-C target-feature=+crt-static"
@@ -8,14 +10,15 @@ ENV RUSTFLAGS="-C target-feature=+crt-static"
 FROM source AS build
 # What was compiled is kept between builds. The crates of this repository are compiled each time: cargo recognizes changes by time,
 # and the files of another branch may be older than what was made of this one.
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/target \
-    touch backup/src/lib.rs backup/src/main.rs bucket/src/lib.rs client/src/lib.rs fsm/src/lib.rs listener/src/lib.rs proxy/src/main.rs src/lib.rs src/main.rs \
-      trimmer/src/main.rs worker/src/main.rs && \
+# Cargo's own lock is outside the mounts, so builds for one architecture take turns, and each architecture has its own caches.
+ARG TARGETARCH
+RUN --mount=type=cache,id=rivven-registry-$TARGETARCH,sharing=locked,target=/usr/local/cargo/registry \
+    --mount=type=cache,id=rivven-target-$TARGETARCH,sharing=locked,target=/target \
+    find . \( -name lib.rs -o -name main.rs \) -exec touch {} + && \
     target="$(rustc --print host-tuple)" && \
     cargo build --release --locked --package rivven-operator --package rivven-backup --package rivven-proxy --package rivven-wal-trimmer \
-      --package rivven-worker --target "$target" --target-dir "/target/$target" && \
-    cd "/target/$target/$target/release" && cp rivven-operator rivven-backup rivven-proxy rivven-wal-trimmer rivven-worker /
+      --package rivven-worker --target "$target" --target-dir /target && \
+    cd "/target/$target/release" && cp rivven-operator rivven-backup rivven-proxy rivven-wal-trimmer rivven-worker /
 
 FROM scratch AS base
 LABEL org.opencontainers.image.licenses=Apache-2.0

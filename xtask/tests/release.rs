@@ -293,7 +293,7 @@ fn the_dockerfile_names_the_pinned_compiler() {
         .unwrap()
         .trim_matches('"');
     assert!(
-        read("Dockerfile").contains(&format!("FROM rust:{version}-")),
+        read("Dockerfile").contains(&format!("ARG BUILDER=rust:{version}-")),
         "{version}"
     );
 }

@@ -1,6 +1,8 @@
 # Advisories are also published while nobody pushes.
 name: Advisories
 on:
+  pull_request:
+    paths: [Cargo.lock, deny.toml]
   schedule:
     - cron: "17 5 * * 1"
   workflow_dispatch:
@@ -14,4 +16,4 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-      - run: cargo install --locked cargo-deny --version 0.20.2 && cargo deny check advisories
+      - run: cargo xtask advisories

@@ -13,24 +13,45 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 120 }}
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-      - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
-        with:
-          go-version-file: tests/cluster/modules/kubernetes/go.mod
-          cache: false
-      # It installs MySQL and the newest PostgreSQL for the worker's tests.
-      - run: |
-          conda create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
-          echo "$RUNNER_TEMP/mamba/bin" >>"$GITHUB_PATH"
+      - uses: ./.github/actions/prepare
       # As root, because it installs packages and starts a Kubernetes.
-      - if: github.event_name != 'schedule'
-        run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
-      - if: github.event_name == 'schedule'
-        run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+
+  # Without the suite `benchmarks`, because a shared runner is not an idle machine.
+  long:
+    if: github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [model, broker, worker, databases, cluster, serial, soak, machines, image]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long ${{ matrix.suite }}
+
+  # The README's commands as they are written, with the runner's Docker, kind, kubectl and Helm.
+  quick-start:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - run: |
+          awk '/^## / { section = $0 } /^```/ { code = /sh$/; next } code && section == "## Quick start"' README.md >"$RUNNER_TEMP/commands"
+          grep -q order_id "$RUNNER_TEMP/commands"
+          bash -eux "$RUNNER_TEMP/commands"
+      - if: failure()
+        run: kubectl describe pods,rivven --all-namespaces
 
   # Otherwise only a release would show that a program does not compile there.
   macos:
@@ -77,7 +98,7 @@ jobs:
 
   # It runs the build scripts of many crates, so it has no right to write.
   package:
-    needs: [test, programs]
+    needs: [test, quick-start, programs]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
@@ -90,8 +111,7 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           path: programs
-      # The tests go on where the database of advisories cannot be fetched. A release does not.
-      - run: cargo install --locked cargo-deny --version 0.20.2 && cargo deny check advisories
+      - run: cargo xtask advisories
       - run: cargo xtask release --programs programs --out release --registry "ghcr.io/$GITHUB_REPOSITORY_OWNER" --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:

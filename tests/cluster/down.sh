@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Stops a cluster and removes all it left, also after a killed run. Every process is ended by its own id.
+# shellcheck disable=SC2046,SC2086 # Lists of process ids are split on purpose.
 . "$(dirname "$0")/lib.sh"
 set +e
 end() {
@@ -13,7 +14,6 @@ for file in "$STATE"/run/volumes.pid "$STATE"/run/kubelet-*.pid; do # kubelets f
   pid=$(cat "$file" 2>/dev/null)
   [ -n "$pid" ] && ours "$pid" && end KILL "$pid"
 done
-sandboxes=$(for pid in $(contained); do ip netns identify "$pid" 2>/dev/null; done | sort -u | grep '^cni-')
 end KILL $(contained)
 for signal in TERM KILL; do
   pids=$(ip netns pids "$NETNS" 2>/dev/null)
@@ -35,9 +35,23 @@ for shim in $(grep -slF "$STATE/" /proc/[0-9]*/cmdline 2>/dev/null | cut -d/ -f3
 done
 awk -v s="$STATE/" 'index($2, s) == 1 {print $2}' /proc/mounts | sort -r | xargs -r -n1 umount -l
 losetup -l -n -O NAME,BACK-FILE 2>/dev/null | awk -v s="$STATE/" 'index($2, s) == 1 {print $1}' | xargs -r -n1 losetup -d
-for sandbox in $sandboxes; do ip netns del "$sandbox" 2>/dev/null; done
 ip link del "$LINK" 2>/dev/null
 ip netns del "$NETNS" 2>/dev/null
-find /sys/fs/cgroup/*/"$NETNS"-[0-9]* /sys/fs/cgroup/"$NETNS"-[0-9]* -depth -type d -exec rmdir {} + 2>/dev/null
+# `ip netns add` has made this folder a mount point.
+[ ! -d "$STATE" ] || [ -n "$(ls -A /run/netns 2>/dev/null)" ] || umount /run/netns 2>/dev/null
+cgroups() { find /sys/fs/cgroup/{*/,}"$NETNS"-[0-9]* -depth -type d "$@" 2>/dev/null; }
+for ((n = 0; n < 300; n++)); do # a cgroup is busy until its killed processes have exited
+  cgroups -exec rmdir {} +
+  [ -z "$(cgroups)" ] && break
+  end KILL $(contained)
+  sleep .1
+done
+[ ! -f "$STATE/run/max_user_instances" ] || cat "$STATE/run/max_user_instances" >/proc/sys/fs/inotify/max_user_instances
+# These files are outside the state, because their folders cannot be configured.
+find /var/log/containers -lname "$STATE/*" -delete 2>/dev/null
+for task in "$STATE"/run/node-*/containerd/io.containerd.runtime.v2.task/k8s.io/*; do
+  [ ! -d "$task" ] || rm -f /var/lib/cni/results/*-"${task##*/}"-* $(grep -sho '/run/containerd/s/[0-9a-f]*' "$task"/{address,bootstrap.json})
+done
 rm -rf "$STATE" "$POSTGRES"
-exit 0
+left=$(cgroups; ls -d "$STATE" "/run/netns/$NETNS" "/sys/class/net/$LINK" 2>/dev/null)
+[ -z "$left" ] || { printf 'These could not be removed. End what uses them, and try again as root:\n%s\n' "$left" >&2 && exit 1; }

@@ -32,6 +32,5 @@ cat >image/index.json <<J
 {"schemaVersion": 2, "manifests": [{$manifest, "annotations": {"io.containerd.image.name": "$name"}}]}
 J
 echo '{"imageLayoutVersion": "1.0.0"}' >image/oci-layout
-for socket in "$STATE"/run/node-*/containerd.sock; do
-  tar -C image -c . | ctr -a "$socket" -n k8s.io images import - >/dev/null
-done
+tar -C image -cf image.tar .
+"$here/import.sh" image.tar

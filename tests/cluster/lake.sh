@@ -9,7 +9,7 @@
 url=http://$NODE_IP:9000
 listens() { in_ns bash -c ": </dev/tcp/$NODE_IP/$1" 2>/dev/null; }
 python() { in_ns env -i AWS_ACCESS_KEY_ID=lake-user AWS_SECRET_ACCESS_KEY=lake-secret AWS_ENDPOINT_URL="$url" "$BIN/../python/bin/python" -c "$@"; }
-programs=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -1)
+programs=$(dirname "$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | sort -V | tail -1)")
 sql() { "$programs/psql" -Xqt -v ON_ERROR_STOP=1 -h "$POSTGRES" -U postgres -c "$1"; }
 
 # Downloads the objects below the prefix $1, runs the Python code $2 that creates the views, and then the query $3.

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034 # The other scripts use the variables.
 # Sourced by the other scripts. The caller (`cargo xtask`) gives the environment:
 #   RIVVEN_BIN      where etcd, kubectl and the other tools are
 #   RIVVEN_KUBERNETES  where the servers of the selected Kubernetes release are
@@ -8,6 +9,9 @@ set -euo pipefail
 : "${RIVVEN_BIN:?}" "${RIVVEN_CLUSTER:?}" "${RIVVEN_STATE:?}" "${RIVVEN_SUBNET:?}"
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 BIN=$RIVVEN_BIN STATE=$RIVVEN_STATE
+# containerd, runc and the CNI plugins are unpacked there and not installed, so they do not replace those of a Docker.
+RUNTIME=$(dirname "$BIN")/runtime
+export PATH=$RUNTIME/usr/bin:$RUNTIME/usr/sbin:$PATH:/usr/sbin:/sbin KUBECACHEDIR=$STATE/kube-cache
 NETNS=rivven-$RIVVEN_CLUSTER
 LINK=rv-$RIVVEN_CLUSTER
 # The demo's database is not below $STATE, which the user postgres cannot reach.
@@ -30,16 +34,46 @@ contained() {
   find "$groups"/*/"$NETNS"-[0-9]* "$groups"/"$NETNS"-[0-9]* -name cgroup.procs -exec cat {} + 2>/dev/null | awk '$1 > 1' | sort -u
 }
 admin() { in_ns "$BIN/kubectl" --kubeconfig "$STATE/admin.conf" "$@"; }
-# Waits for a command to succeed, at most a minute.
+# Fails with the end of the log if one of the servers that `start` has started has exited.
+servers_run() {
+  local file name
+  for file in "$STATE"/run/*.pid; do
+    [ -s "$file" ] || continue
+    ! grep -qs '^State:[[:space:]]*[^[:space:]ZX]' "/proc/$(<"$file")/status" || continue
+    name=$(basename "$file" .pid)
+    echo "$name has exited. The end of $STATE/log/$name.log:"
+    tail -n 5 "$STATE/log/$name.log"
+    return 1
+  done >&2
+}
+# Waits for a command to succeed. The limit suits a slow machine, because a server that exits ends the wait at once.
 await() {
-  local what=$1 n
+  local what=$1 deadline=$((SECONDS + 900))
   shift
-  for ((n = 0; n < 600; n++)); do
-    "$@" >/dev/null 2>&1 && return
-    sleep .1
+  echo "waiting for $what" >&2
+  until "$@" >/dev/null 2>&1; do
+    servers_run || return 1
+    ((SECONDS < deadline)) || { echo "timed out after 15 minutes waiting for $what; the logs are in $STATE/log" >&2 && return 1; }
+    sleep .3
   done
-  echo "waited a minute in vain: $what (logs in $STATE/log)" >&2
-  return 1
+}
+# Creates the cgroup for the pods of a node, without which its kubelet exits. Its high weight gives the pods precedence over
+# the API server and the tests, as on a node of their own.
+create_cgroup() { # name [root]
+  local group=$1 root=${2:-/sys/fs/cgroup} controller file
+  if [ -f "$root/cgroup.controllers" ]; then # v2
+    mkdir -p "$root/$group"
+    # systemd disables the controllers that it does not need, unless a group below the root has enabled them too.
+    for file in "$root"/{,"$group"/}cgroup.subtree_control; do
+      grep -owE 'cpu|cpuset|memory|hugetlb|pids' "$root/cgroup.controllers" | sed 's/^/+/' | paste -sd ' ' >"$file"
+    done
+    echo 800 >"$root/$group/cpu.weight"
+  else
+    for controller in "$root"/*/; do mkdir -p "$controller/$group" 2>/dev/null || true; done
+    echo 8192 >"$root/cpu/$group/cpu.shares"
+    # A new cpuset has no processors until it is given some.
+    for file in cpuset.cpus cpuset.mems; do cat "$root/cpuset/$file" >"$root/cpuset/$group/$file"; done
+  fi
 }
 # Both work in the folder of the keys.
 certificate() { # name subject [subjectAltName]

@@ -14,8 +14,6 @@ off() {
 decides() { in_ns grep -q '^ *100 ' /proc/self/net/netfilter/nfnetlink_queue; }
 off
 [ "$1" = on ] || exit 0
-# Connections between pods of one node cross a bridge only.
-in_ns sh -c 'echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables'
 start network-policies "$BIN/network-policies" --kubeconfig="$STATE/admin.conf"
 await "a controller of NetworkPolicies" decides
 in_ns iptables -w -t mangle -A "${rule[@]}"

@@ -24,25 +24,33 @@ root = "$home/containerd"
 state = "$run/containerd"
 [grpc]
   address = "$run/containerd.sock"
+[plugins."io.containerd.internal.v1.opt"]
+  path = "$home/opt"
+[plugins."io.containerd.nri.v1.nri"]
+  disable = true
 [plugins."io.containerd.grpc.v1.cri"]
+  # Otherwise the pods' network namespaces and an AppArmor profile could outlive the cluster.
+  netns_mounts_under_state_dir = true
+  disable_apparmor = true
   sandbox_image = "localhost/pause:1"
   # Without CAP_SYS_RESOURCE runc cannot lower the OOM score, and every sandbox would fail.
   restrict_oom_score_adj = true
   [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "/usr/lib/cni"
+    bin_dir = "$RUNTIME/usr/lib/cni"
     conf_dir = "$STATE/cni"
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
+    options = { Root = "$run/runc" }
 Y
 # A proxy that does not exist: a pull fails without asking a registry outside the machine.
 start "containerd-$number" env -u no_proxy -u NO_PROXY HTTPS_PROXY=http://127.0.0.1:1 HTTP_PROXY=http://127.0.0.1:1 containerd -c "$home/containerd.toml"
 await "containerd" test -S "$run/containerd.sock"
 if [ "$number" = 1 ]; then
   # catatonit is a static init; `catatonit -P` is what a pause container is.
-  CMD=-P "$here/image.sh" localhost/pause:1 /catatonit 65535 /usr/bin/catatonit=/catatonit
+  CMD=-P "$here/image.sh" localhost/pause:1 /catatonit 65535 "$RUNTIME/usr/bin/catatonit=/catatonit"
 else
-  images=$(ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images ls -q | grep -v '^sha256:')
-  ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images export "$home/images.tar" $images
+  mapfile -t images < <(ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images ls -q | grep -v '^sha256:')
+  ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images export "$home/images.tar" "${images[@]}"
   ctr -a "$run/containerd.sock" -n k8s.io images import "$home/images.tar" >/dev/null
   rm "$home/images.tar"
 fi
@@ -73,13 +81,13 @@ volumeStatsAggPeriod: 10s
 # Of its own: a kubelet removes the logs of pods it does not know, and another cluster's pods are such.
 podLogsDir: $home/pod-logs
 Y
-for controller in /sys/fs/cgroup/*/; do mkdir -p "$controller/$group" 2>/dev/null || true; done
-# All pods weigh as much as one process beside them does, unless told otherwise. On a node of its own they come before the
-# API server, the tests and whatever else runs here.
-echo 8192 2>/dev/null >"/sys/fs/cgroup/cpu/$group/cpu.shares" || echo 800 >"/sys/fs/cgroup/$group/cpu.weight" || true
-if [ -f /sys/fs/cgroup/cpuset/cpuset.cpus ]; then # cgroup v1: a new cpuset has no processors until it is given some
-  for file in cpuset.cpus cpuset.mems; do cat "/sys/fs/cgroup/cpuset/$file" >"/sys/fs/cgroup/cpuset/$group/$file"; done
-fi
+create_cgroup "$group"
+# When it starts, a kubelet changes these settings of the whole machine: it would reboot after a kernel oops, and overcommit the
+# memory of a database. The lock keeps a second node from saving the first one's changes as the original values.
+exec 9<"$BIN" && flock 9
+settings=$(cd /proc/sys && grep -s . vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}} || true)
+restore_settings() { while IFS=: read -r name value; do echo "$value" >"/proc/sys/$name"; done <<<"$settings"; }
+trap restore_settings EXIT
 start "kubelet-$number" "$RIVVEN_KUBERNETES/kubelet" --config="$home/kubelet.yaml" --kubeconfig="$home/kubelet.conf" --root-dir="$home/kubelet" \
-  --cert-dir="$home/certs" --hostname-override="$node" --node-ip="$NODE_IP"
+  --cert-dir="$home/certs" --hostname-override="$node" --node-ip="$NODE_IP" 9<&-
 await "a Ready node" node_ready

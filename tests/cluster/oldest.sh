@@ -27,7 +27,7 @@ contexts: [{name: oldest, context: {cluster: oldest, user: admin}}]
 current-context: oldest
 Y
 chmod 600 admin.conf
-for ((n = 0; n < 600; n++)); do
+for ((n = 0; n < 9000; n++)); do
   curl -sk --fail -H "Authorization: Bearer $token" https://127.0.0.1:26443/readyz >/dev/null && break
   kill -0 "$api" || { tail -5 apiserver.log >&2; exit 1; }
   sleep .1

@@ -4,13 +4,25 @@
 . "$(dirname "$0")/lib.sh"
 mkdir -p "$STATE"/{pki,log,etcd,cni,run,volumes,audit}
 cp "$here/audit-policy.yaml" "$STATE/audit/policy.yaml"
+# A pod reaches another one through a Service only if the bridge's traffic passes iptables. Loading the module turns that on for
+# the machine's own bridges too, where a firewall would then drop the traffic of virtual machines.
+if [ ! -d /proc/sys/net/bridge ]; then
+  modprobe br_netfilter
+  for setting in /proc/sys/net/bridge/bridge-nf-call-*tables; do echo 0 >"$setting"; done
+fi
+# Each container needs inotify instances, and the tests run more containers than the default of 128 allows.
+instances=/proc/sys/fs/inotify/max_user_instances
+if [ "$RIVVEN_CLUSTER" = test ] && (($(<"$instances") < 1024)); then
+  cat "$instances" >"$STATE/run/max_user_instances"
+  echo 1024 >"$instances"
+fi
 ip netns add "$NETNS"
 ip link add "$LINK" type veth peer name eth0 netns "$NETNS"
 ip addr add "$HOST_IP/24" dev "$LINK" && ip link set "$LINK" up
 ip -n "$NETNS" addr add "$NODE_IP/24" dev eth0
 ip -n "$NETNS" link set eth0 up && ip -n "$NETNS" link set lo up
 ip -n "$NETNS" route add default via "$HOST_IP"
-in_ns sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+in_ns sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables'
 
 cd "$STATE/pki"
 openssl req -x509 -newkey rsa:2048 -nodes -days 365 -keyout ca.key -out ca.crt -subj /CN=rivven-local-ca 2>/dev/null
@@ -32,6 +44,7 @@ export GOGC=400
 # time and answers nobody meanwhile, which takes seconds where objects are large.
 start etcd "$BIN/etcd" --data-dir "$STATE/etcd" --unsafe-no-fsync --listen-client-urls http://127.0.0.1:2379 \
   --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 --experimental-compaction-batch-limit=20
+await etcd in_ns bash -c ': </dev/tcp/127.0.0.1/2379'
 start kube-apiserver "$RIVVEN_KUBERNETES/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=10.96.0.0/16 \
   --secure-port=6443 --advertise-address="$NODE_IP" --tls-cert-file="$STATE/pki/apiserver.crt" --tls-private-key-file=apiserver.key \
   --client-ca-file=ca.crt --authorization-mode=Node,RBAC --allow-privileged=true \
@@ -40,11 +53,12 @@ start kube-apiserver "$RIVVEN_KUBERNETES/kube-apiserver" --etcd-servers=http://1
   --kubelet-certificate-authority=ca.crt --kubelet-preferred-address-types=InternalIP \
   --audit-policy-file="$STATE/audit/policy.yaml" --audit-log-path="$STATE/audit/audit.log" --audit-log-mode=batch \
   --audit-log-batch-max-wait=1s --audit-log-maxsize=100000
+# The controller manager exits if the API server is not ready within ten seconds.
+await "the API server" admin get --raw /readyz
 start kube-controller-manager "$RIVVEN_KUBERNETES/kube-controller-manager" --kubeconfig="$STATE/pki/kcm.conf" --use-service-account-credentials \
   --service-account-private-key-file=sa.key --root-ca-file=ca.crt --cluster-signing-cert-file=ca.crt --cluster-signing-key-file=ca.key \
   --leader-elect=false
 start kube-scheduler "$RIVVEN_KUBERNETES/kube-scheduler" --kubeconfig="$STATE/pki/scheduler.conf" --leader-elect=false
-await "the API server" admin get --raw /readyz
 await "service accounts" admin get serviceaccount default
 
 cat >"$STATE/cni/10-bridge.conflist" <<Y

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 const CI: &str = include_str!("../../.github/workflows/ci.yaml");
+const PREPARE: &str = include_str!("../../.github/actions/prepare/action.yaml");
 const ADVISORIES: &str = include_str!("../../.github/workflows/advisories.yaml");
 
 #[test]
@@ -19,8 +20,8 @@ fn the_job_that_may_publish_builds_nothing_and_signs_the_charts() {
 
 #[test]
 fn actions_and_the_base_image_are_pinned_by_hash() {
-    let lines = CI.lines().chain(ADVISORIES.lines());
-    for action in lines.filter(|line| line.contains("uses:")) {
+    let lines = [CI, ADVISORIES, PREPARE].into_iter().flat_map(str::lines);
+    for action in lines.filter(|line| line.contains("uses:") && !line.contains("uses: ./")) {
         let version = action.split_once('@').unwrap().1;
         assert_eq!(
             version.chars().take_while(char::is_ascii_hexdigit).count(),
@@ -28,11 +29,11 @@ fn actions_and_the_base_image_are_pinned_by_hash() {
             "{action}"
         );
     }
-    let mut stages = vec!["scratch"];
-    for from in include_str!("../../Dockerfile")
-        .lines()
-        .filter_map(|line| line.strip_prefix("FROM "))
-    {
+    let mut stages = vec!["scratch", "$BUILDER"];
+    for from in include_str!("../../Dockerfile").lines().filter_map(|line| {
+        line.strip_prefix("FROM ")
+            .or(line.strip_prefix("ARG BUILDER="))
+    }) {
         let (image, stage) = from.split_once(" AS ").unwrap_or((from, ""));
         assert!(
             stages.contains(&image) || image.contains("@sha256:"),
@@ -44,5 +45,5 @@ fn actions_and_the_base_image_are_pinned_by_hash() {
 
 #[test]
 fn advisories_are_checked_on_a_schedule() {
-    assert!(ADVISORIES.contains("- cron:") && ADVISORIES.contains("cargo deny check advisories"));
+    assert!(ADVISORIES.contains("- cron:") && ADVISORIES.contains("cargo xtask advisories"));
 }

@@ -13,7 +13,8 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::paths;
-use crate::shell::{Run, program, step};
+use crate::progress::{Progress, step};
+use crate::shell::{Run, program};
 use crate::tools::{TARGET, static_cargo};
 
 static PROFILE: OnceLock<&str> = OnceLock::new();
@@ -33,10 +34,11 @@ fn profile() -> &'static str {
 }
 
 fn is_built(name: &str) -> bool {
-    BUILT
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .contains(name)
+    xtask_preflight::prebuilt_programs().is_some()
+        || BUILT
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(name)
 }
 
 /// The folder in which cargo puts programs.
@@ -47,7 +49,7 @@ fn output() -> PathBuf {
 /// The folder with a link to each built program. If the cache is on another file system, every build
 /// deletes and copies cargo's own files again, while another thread may be putting them into an image.
 fn programs() -> PathBuf {
-    output().join("programs")
+    xtask_preflight::prebuilt_programs().unwrap_or_else(|| output().join("programs"))
 }
 
 /// Records that a program was built, and links it into [`programs`].
@@ -79,7 +81,9 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
         let which = missing.iter().flat_map(|name| ["--bin", name]);
         // There are no examples, but the flag enables the features that the tests enable. Without it,
         // the demo and the tests would each compile most dependencies.
-        cargo_build()?.arg("--examples").args(which).show()
+        let warnings = cargo_build()?.arg("--examples").args(which).followed()?;
+        eprint!("{warnings}");
+        Ok(())
     })?;
     missing.into_iter().try_for_each(record)
 }
@@ -101,18 +105,11 @@ pub(crate) fn path(name: &str) -> PathBuf {
 /// Builds a program with the release profile, which takes minutes.
 pub(crate) fn released(name: &str) -> Result<PathBuf> {
     step(&format!("building {name} as it is released"), || {
-        let build = static_cargo().args([
-            "build",
-            "--release",
-            "--quiet",
-            "--locked",
-            "--target",
-            TARGET,
-        ]);
+        let build = static_cargo().args(["build", "--release", "--locked", "--target", TARGET]);
         build
             .args(["--package", name, "--bin", name])
             .dir(paths::root())
-            .show()
+            .quiet()
     })?;
     Ok(paths::root()
         .join("target")
@@ -177,11 +174,14 @@ pub(crate) struct Built {
 
 /// Builds the programs, and the test programs that the cargo options in `which` select.
 pub(crate) fn tests(which: &[&str]) -> Result<Built> {
-    let build = cargo_build()?.args(["--bins", "--message-format=json"]);
+    let build = cargo_build()?.args(["--quiet", "--bins", "--message-format=json"]);
     let mut child = build.args(which).command().stdout(Stdio::piped()).spawn()?;
     let (mut tests, mut warnings) = (Vec::new(), 0);
     for line in BufReader::new(child.stdout.take().context("the output of cargo")?).lines() {
         let message: Value = serde_json::from_str(&line?)?;
+        if let Some(name) = message["target"]["name"].as_str() {
+            Progress::current().update(&format!("compiled {name}"));
+        }
         if let Some(printed) = message["message"]["rendered"].as_str() {
             eprint!("{printed}");
             warnings += 1;
@@ -218,7 +218,7 @@ pub(crate) fn tests(which: &[&str]) -> Result<Built> {
 
 /// The command that runs the doc tests.
 pub(crate) fn examples() -> Result<Run> {
-    Ok(cargo("test")?.args(["--workspace", "--doc"]))
+    Ok(cargo("test")?.args(["--workspace", "--doc", "--quiet"]))
 }
 
 /// If Clippy is installed, it replaces rustc for this workspace, so that one pass both builds and
@@ -231,7 +231,7 @@ pub(crate) fn has_clippy() -> bool {
 }
 
 fn cargo_build() -> Result<Run> {
-    Ok(cargo("build")?.args(["--quiet", "--workspace"]))
+    Ok(cargo("build")?.args(["--workspace"]))
 }
 
 /// All checkouts share one build directory, so a new clone compiles no dependency. Their own crates

@@ -10,7 +10,8 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use crate::kubernetes::Release;
-use crate::shell::{Run, both, program, step};
+use crate::progress::step;
+use crate::shell::{Run, both, program};
 use crate::{certificates, checkout, images, paths, tools};
 
 /// The local Kubernetes clusters. Both can run at the same time.
@@ -30,13 +31,6 @@ impl Cluster {
         }
     }
 
-    const fn subnet(self) -> &'static str {
-        match self {
-            Self::Demo => "10.251.1",
-            Self::Test => "10.251.2",
-        }
-    }
-
     pub(crate) fn state(self) -> PathBuf {
         // `cache` fails only without a home directory, and then installing the tools has failed already.
         paths::cache().unwrap_or_default().join(self.name())
@@ -47,13 +41,14 @@ impl Cluster {
     }
 
     /// The environment variables that describe this cluster to the scripts in `tests/cluster`.
-    pub(crate) fn variables(self) -> Result<[(&'static str, OsString); 5]> {
+    pub(crate) fn variables(self) -> Result<[(&'static str, OsString); 6]> {
         Ok([
+            ("KUBECACHEDIR", self.kube_cache().into()),
             ("RIVVEN_BIN", paths::cache()?.join("bin").into()),
             ("RIVVEN_KUBERNETES", Release::selected().folder()?.into()),
             ("RIVVEN_STATE", self.state().into()),
             ("RIVVEN_CLUSTER", self.name().into()),
-            ("RIVVEN_SUBNET", self.subnet().into()),
+            ("RIVVEN_SUBNET", xtask_preflight::subnet(self.name()).into()),
         ])
     }
 
@@ -73,8 +68,18 @@ impl Cluster {
 
     /// A `kubectl` command for this cluster.
     pub(crate) fn kubectl(self) -> Run {
-        program(paths::cache().unwrap_or_default().join("bin/kubectl"))
+        self.client(&paths::cache().unwrap_or_default().join("bin/kubectl"))
+    }
+
+    /// A command that uses this cluster, and neither reads nor writes `~/.kube`.
+    pub(crate) fn client(self, file: &Path) -> Run {
+        program(file)
             .env("KUBECONFIG", self.kubeconfig())
+            .env("KUBECACHEDIR", self.kube_cache())
+    }
+
+    fn kube_cache(self) -> PathBuf {
+        self.state().join("kube-cache")
     }
 
     /// The file that marks a complete start. It is written last, so an interrupted start leaves none.
@@ -87,7 +92,7 @@ impl Cluster {
             .is_ok_and(|version| version == Release::selected().version())
             && self
                 .kubectl()
-                .args(["get", "--raw", "/readyz", "--request-timeout=3s"])
+                .args(["get", "--raw", "/readyz", "--request-timeout=30s"])
                 .succeeds()
     }
 
@@ -108,41 +113,38 @@ impl Cluster {
                 if self == Self::Test {
                     self.script("cert-manager.sh")?.quiet()?;
                 }
-                self.start_volumes()?;
-                fs::write(self.stamp(), Release::selected().version())?;
                 Ok(())
             },
         )
     }
 
-    /// The programs of this checkout that every cluster runs.
-    fn programs() -> Vec<&'static str> {
-        [
-            &["rivven-operator", "volumes"],
-            &images::BESIDE_OPERATOR[..],
-        ]
-        .concat()
-    }
-
-    /// Builds the cluster's tools, the released broker, the operator and the programs in `also`.
-    /// Returns the broker's path.
-    pub(crate) fn build(also: &[&str]) -> Result<PathBuf> {
-        let programs = [&Self::programs(), also].concat();
-        let tools = || both(tools::broker, tools::for_cluster);
-        let ((broker, ()), ()) = both(tools, || checkout::build(&programs))?;
-        Ok(broker)
+    /// Starts the cluster if it is not up, and loads the image of the released broker. Builds these
+    /// programs meanwhile.
+    pub(crate) fn up_without_operator(self, programs: &[&str]) -> Result<()> {
+        let was_up = self.is_up();
+        let kubernetes = || {
+            let (broker, ()) = both(tools::broker, tools::for_cluster)?;
+            if was_up {
+                println!("==> cluster {} is up already", self.name());
+            } else {
+                self.start()?;
+            }
+            self.load(&images::broker(), &[(&broker, "/app")])
+        };
+        both(kubernetes, || {
+            checkout::build(&[programs, &["volumes"]].concat())
+        })?;
+        if !was_up {
+            self.start_volumes()?;
+            fs::write(self.stamp(), Release::selected().version())?;
+        }
+        Ok(())
     }
 
     /// Starts the cluster if it is not up, and loads the images of the released broker and the operator.
     pub(crate) fn up(self) -> Result<()> {
-        let broker = Self::build(&[])?;
-        if self.is_up() {
-            println!("==> cluster {} is up already", self.name());
-        } else {
-            self.start()?;
-        }
-        self.load(&images::broker(), &[(&broker, "/app")])?;
-        self.load_operator(&checkout::built("rivven-operator")?)
+        self.up_without_operator(&[&["rivven-operator"], &images::BESIDE_OPERATOR[..]].concat())?;
+        self.load_operator(&checkout::path("rivven-operator"))
     }
 
     /// Like `up`, and also loads the image of the test broker.
@@ -156,8 +158,12 @@ impl Cluster {
 
     /// Loads the operator's image, built from the binary `operator` and the image's other programs.
     pub(crate) fn load_operator(self, operator: &Path) -> Result<()> {
+        self.load_operator_with(operator, &images::BESIDE_OPERATOR)
+    }
+
+    pub(crate) fn load_operator_with(self, operator: &Path, others: &[&str]) -> Result<()> {
         let mut files = vec![(operator.to_owned(), "/rivven-operator".to_owned())];
-        for name in images::BESIDE_OPERATOR {
+        for name in others {
             files.push((checkout::built(name)?, format!("/{name}")));
         }
         files.push((self.ca_bundle()?, certificates::FILE.to_owned()));
@@ -178,8 +184,9 @@ impl Cluster {
     /// The shell command that makes `kubectl` and `helm` use this cluster.
     pub(crate) fn exports(self) -> Result<String> {
         Ok(format!(
-            "export KUBECONFIG='{}' PATH='{}':\"$PATH\"",
+            "export KUBECONFIG='{}' KUBECACHEDIR='{}' PATH='{}':\"$PATH\"",
             self.kubeconfig().display(),
+            self.kube_cache().display(),
             paths::bin()?.display()
         ))
     }

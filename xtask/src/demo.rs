@@ -10,27 +10,42 @@ use anyhow::{Result, bail};
 
 use self::kubectl::{CLUSTER, Watch, apply};
 use crate::cluster::Cluster;
-use crate::shell::{in_the_background, program, propagate_panic, step};
-use crate::{checkout, paths, quick_start, tools};
+use crate::progress::step;
+use crate::shell::{in_the_background, propagate_panic};
+use crate::{checkout, images, paths, quick_start, tools};
 
+/// The only program besides the operator that a cluster with a topic needs.
+const TRIMMER: &str = "rivven-wal-trimmer";
 const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 const PIPELINE: &str = "deploy/samples/pipeline.yaml";
 
 pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     let began = Instant::now();
-    // The test broker compiles beside the operator, and the load generator while Kubernetes starts,
-    // because neither of these steps keeps two cores busy.
-    Cluster::build(if with_pipeline { &[] } else { &["rivvend"] })?;
-    let built = (!with_pipeline).then(|| in_the_background(|| checkout::build(&["load"])));
-    CLUSTER.up()?;
-    install().inspect_err(|_| diagnose())?;
+    let operator = checkout::path("rivven-operator");
+    if CLUSTER.is_up() {
+        // The workers of an earlier demo need the whole image.
+        CLUSTER.up()?;
+    } else {
+        CLUSTER.up_without_operator(&["rivven-operator", TRIMMER])?;
+        CLUSTER.load_operator_with(&operator, &[TRIMMER])?;
+    }
+    // The other programs compile while the first broker starts.
+    let for_phases: &[&str] = if with_pipeline {
+        &[]
+    } else {
+        &["rivvend", "load"]
+    };
+    let others = [&images::BESIDE_OPERATOR[..], for_phases].concat();
+    let built = in_the_background(move || checkout::build(&others));
     let shown = || {
+        install()?;
         one_broker(began)?;
-        let Some(built) = built else {
-            return pipeline();
-        };
-        quick_start::FLOW.run(CLUSTER)?;
         propagate_panic(built.join())?;
+        CLUSTER.load_operator(&operator)?;
+        if with_pipeline {
+            return pipeline();
+        }
+        quick_start::FLOW.run(CLUSTER)?;
         phases::run()
     };
     shown().inspect_err(|_| diagnose())?;
@@ -50,7 +65,8 @@ fn install() -> Result<()> {
             // The tag is the same after a rebuild, so an annotation with the binary's hash triggers
             // the pod's restart.
             let hash = tools::file_digest(&checkout::path("rivven-operator"))?;
-            let helm = program(tools::helm()?)
+            let helm = CLUSTER
+                .client(&tools::helm()?)
                 .args(["upgrade", "--install", "rivven-operator"])
                 .arg(paths::root().join("charts/rivven-operator"));
             let helm = helm.args([
@@ -63,9 +79,7 @@ fn install() -> Result<()> {
             let helm = helm
                 .arg("--set")
                 .arg(format!("podAnnotations.rivven\\.io/binary={hash}"));
-            helm.args(["--wait", "--timeout", "2m"])
-                .env("KUBECONFIG", CLUSTER.kubeconfig())
-                .quiet()
+            helm.args(["--wait", "--timeout", "10m"]).quiet()
         },
     )
 }
@@ -148,7 +162,7 @@ fn pipeline() -> Result<()> {
                 println!("==> DuckDB reads from the bucket data-lake: {QUERY}\n{rows}");
                 return Ok(());
             }
-            rows if began.elapsed() > Duration::from_mins(3) => {
+            rows if began.elapsed() > Duration::from_mins(10) => {
                 bail!("changes are missing in the bucket:\n{}", rows?)
             }
             _ => std::thread::sleep(Duration::from_secs(1)),

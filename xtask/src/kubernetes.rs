@@ -8,7 +8,8 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::paths;
-use crate::shell::{program, step};
+use crate::progress::step;
+use crate::shell::program;
 
 /// The oldest release that the CRDs and the chart install on.
 const MINIMUM: &str = "1.28.15";

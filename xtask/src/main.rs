@@ -1,14 +1,17 @@
 //! The development tasks of this repository: `cargo xtask <task>`.
 
 mod certificates;
+mod changes;
 mod checkout;
 mod cluster;
+mod debian;
 mod demo;
 mod fuzz;
 mod generate;
 mod images;
 mod kubernetes;
 mod paths;
+mod progress;
 mod quick_start;
 mod ready_made;
 mod release;
@@ -23,6 +26,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 use cluster::Cluster;
+use test::Suite;
 
 #[derive(Parser)]
 #[command(
@@ -47,13 +51,21 @@ enum Task {
     },
     /// Proves every feature once: this is what CI runs.
     Test {
-        /// Runs every case of the fault matrices, the campaigns and the benchmarks too.
-        #[arg(long)]
-        long: bool,
+        /// Runs a suite of long tests instead, or all of them in turn, which takes hours.
+        #[arg(long, value_name = "SUITE", num_args = 0..=1, default_missing_value = "all")]
+        long: Option<Suite>,
         /// Runs only the parts whose name contains this.
         #[arg(long)]
         only: Option<String>,
     },
+    /// Checks the dependencies for security advisories. It needs the internet.
+    Advisories,
+    /// Installs what the tasks need from Debian. The test of stock machines calls this before a boot.
+    #[command(hide = true)]
+    Packages,
+    /// Runs the README's quick start on the cluster of `up`. The stock machines call this.
+    #[command(hide = true)]
+    QuickStart,
     /// Runs the randomized tests with new seeds, and prints the command that repeats each failure.
     Fuzz {
         /// For how many minutes.
@@ -103,11 +115,11 @@ enum Task {
         #[arg(long, default_value = "demo")]
         name: Cluster,
     },
-    /// Deletes a local Kubernetes and its files.
+    /// Deletes the local Kubernetes clusters and their files.
     Down {
-        /// The cluster: `demo` or `test`.
-        #[arg(long, default_value = "demo")]
-        name: Cluster,
+        /// Only this cluster: `demo` or `test`.
+        #[arg(long)]
+        name: Option<Cluster>,
     },
     /// Writes the generated files, or checks that they are current.
     Generate {
@@ -130,12 +142,35 @@ enum Task {
 }
 
 impl Task {
+    fn announce(&self) -> Result<()> {
+        let for_tests = |more| [debian::FOR_PIPELINES, debian::FOR_TESTS, more].concat();
+        match self {
+            Self::Demo { pipeline: true } => {
+                changes::announce(Cluster::Demo, debian::FOR_PIPELINES)
+            }
+            Self::Demo { .. } => changes::announce(Cluster::Demo, &[]),
+            Self::Up { name } => changes::announce(*name, &[]),
+            Self::Test {
+                long: Some(suite), ..
+            } => changes::announce(Cluster::Test, &for_tests(&suite.packages())),
+            Self::Test { .. } | Self::E2e { .. } => {
+                changes::announce(Cluster::Test, &for_tests(&[]))
+            }
+            Self::Many { .. } | Self::Soak { .. } | Self::Measure { .. } => {
+                changes::announce(Cluster::Test, &[])
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether the task measures the speed or memory of programs.
     const fn measures(&self) -> bool {
         matches!(
             self,
-            Self::Test { long: true, .. }
-                | Self::E2e { release: true, .. }
+            Self::Test {
+                long: Some(Suite::Benchmarks),
+                ..
+            } | Self::E2e { release: true, .. }
                 | Self::Many { .. }
                 | Self::Soak { .. }
                 | Self::Benchmark
@@ -162,13 +197,17 @@ fn main() -> ExitCode {
 }
 
 fn run(task: Task) -> Result<()> {
+    task.announce()?;
     match task {
+        Task::Advisories => test::advisories(),
+        Task::Packages => tools::from_debian(),
+        Task::QuickStart => quick_start::readme(Cluster::Demo),
         Task::Demo { pipeline } => demo::run(pipeline),
         Task::Test { only, long } => test::run(only.as_deref(), long),
         Task::Fuzz { minutes } => fuzz::run(minutes),
         Task::E2e { names, release } => test::end_to_end::run(&names, release),
         Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
-        Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes),
+        Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes, true),
         Task::Benchmark => test::benchmark(),
         Task::Measure { args } => test::end_to_end::measure(&args),
         Task::Renew => test::end_to_end::renew(),
@@ -178,7 +217,13 @@ fn run(task: Task) -> Result<()> {
             println!("\n{}", name.exports()?);
             Ok(())
         }
-        Task::Down { name } => name.down(),
+        Task::Down { name } => {
+            shell::nobody_is_behind();
+            name.map_or_else(
+                || Cluster::Test.down().and(Cluster::Demo.down()),
+                Cluster::down,
+            )
+        }
         Task::Generate { check } => generate::run(check),
         Task::Release { out, programs, to } => release::run(out, programs.as_deref(), &to),
     }

@@ -6,20 +6,17 @@ use anyhow::{Context, Result};
 
 /// The root of the repository.
 pub(crate) fn root() -> PathBuf {
+    // Prebuilt programs were compiled in another folder.
+    if xtask_preflight::prebuilt_programs().is_some() {
+        return std::env::current_dir().unwrap_or_default();
+    }
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     here.parent().map_or_else(|| here.clone(), PathBuf::from)
 }
 
 /// The cache folder, which keeps tools, images and the state of local clusters between runs.
 pub(crate) fn cache() -> Result<PathBuf> {
-    let base = match std::env::var_os("XDG_CACHE_HOME") {
-        Some(cache) => PathBuf::from(cache),
-        None => PathBuf::from(
-            std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?,
-        )
-        .join(".cache"),
-    };
-    Ok(base.join("rivven-operator"))
+    xtask_preflight::cache().context("neither XDG_CACHE_HOME nor HOME is an absolute path")
 }
 
 /// The folder of the programs that were installed or built.

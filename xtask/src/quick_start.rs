@@ -78,10 +78,13 @@ fn shell(cluster: Cluster, commands: &str) -> Result<String> {
         .read()
 }
 
-/// Runs every section on a new cluster.
-pub(crate) fn test(cluster: Cluster) -> Result<()> {
-    cluster.up()?;
-    [INSTALL, FLOW, LOSS, RECREATE]
+/// Runs the README's sections on a new cluster that has the images.
+pub(crate) fn readme(cluster: Cluster) -> Result<()> {
+    run_all(&[INSTALL, FLOW], cluster)
+}
+
+fn run_all(sections: &[Section], cluster: Cluster) -> Result<()> {
+    sections
         .iter()
         .try_for_each(|section| section.run(cluster))
         .inspect_err(|_| {
@@ -89,7 +92,12 @@ pub(crate) fn test(cluster: Cluster) -> Result<()> {
                 .kubectl()
                 .args(["get", "pods,rivven", "-A", "-o", "wide"])
                 .show();
-        })?;
+        })
+}
+
+/// Runs every section on a new cluster that has the images.
+pub(crate) fn test(cluster: Cluster) -> Result<()> {
+    run_all(&[INSTALL, FLOW, LOSS, RECREATE], cluster)?;
     let exchange = "kubectl -n rivven-system exec deployment/rivven-operator -- /rivven-operator exchange --broker rivven-quickstart.default.svc:9292 --topic orders";
     let read = shell(
         cluster,

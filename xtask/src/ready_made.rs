@@ -7,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, ensure};
 
 use crate::paths;
-use crate::shell::{Run, program, step};
+use crate::progress::step;
+use crate::shell::{Run, program};
 
 /// Serializes installs, so that a second thread finds the programs already installed.
 static INSTALLING: Mutex<()> = Mutex::new(());

@@ -17,7 +17,8 @@ use anyhow::{Context, Result, bail};
 use self::assets::{Assets, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION, WORKER};
 pub(crate) use self::destination::Destination;
 use crate::images::BESIDE_OPERATOR;
-use crate::shell::{program, step};
+use crate::progress::step;
+use crate::shell::program;
 use crate::{generate, paths, tools};
 
 /// Writes the release to `out`. Takes the programs from `programs`, or builds them for this machine.

@@ -1,11 +1,13 @@
-//! Runs other programs, and reports the progress of slow steps.
+//! Runs other programs.
 
 use std::ffi::OsStr;
-use std::process::{Command, Output};
+use std::io::{BufReader, Read};
+use std::process::{Command, Output, Stdio};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+
+use crate::progress::Progress;
 
 /// A program that is about to run.
 pub(crate) struct Run(Command);
@@ -119,7 +121,27 @@ exec nice -n 19 "$@""#;
 
     /// Runs the command, and shows its output only if it fails.
     pub(crate) fn quiet(self) -> Result<()> {
-        self.read().map(drop)
+        self.followed().map(drop)
+    }
+
+    /// Runs the command with its output as the step's progress, and returns stdout and stderr.
+    pub(crate) fn followed(mut self) -> Result<String> {
+        let (line, (output, theirs)) = (self.line(), std::io::pipe()?);
+        let command = self
+            .0
+            .stdin(Stdio::null())
+            .stdout(theirs.try_clone()?)
+            .stderr(theirs);
+        let mut child = command
+            .spawn()
+            .with_context(|| format!("{line} cannot be started"))?;
+        // The command holds the pipe open.
+        drop(self);
+        let (output, status) = (follow(output)?, child.wait()?);
+        if !status.success() {
+            bail!("{line} failed: {status}\n{output}");
+        }
+        Ok(output)
     }
 
     /// Runs the command, and returns whether it succeeded.
@@ -145,6 +167,34 @@ exec nice -n 19 "$@""#;
             .collect::<Vec<_>>()
             .join(" ")
     }
+}
+
+/// Reports each line as progress. Returns the output without cargo's status lines, which would bury an error.
+fn follow(output: impl Read) -> Result<String> {
+    const STATUS: [&str; 7] = [
+        "Blocking",
+        "Building",
+        "Compiling",
+        "Downloaded",
+        "Downloading",
+        "Finished",
+        "Updating",
+    ];
+    let (progress, mut line, mut kept) = (Progress::current(), Vec::new(), String::new());
+    for byte in BufReader::new(output).bytes().chain([Ok(b'\n')]) {
+        match byte? {
+            b'\n' | b'\r' => {
+                let line = text(&std::mem::take(&mut line)).replace("\x1b[K", "");
+                progress.update(&line);
+                let first = line.split_whitespace().next();
+                if first.is_some_and(|word| !(line.starts_with(' ') && STATUS.contains(&word))) {
+                    kept.extend([&line, "\n"]);
+                }
+            }
+            byte => line.push(byte),
+        }
+    }
+    Ok(kept)
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -185,11 +235,23 @@ pub(crate) fn in_the_background<T: Send + 'static>(
     })
 }
 
-/// Runs a slow step. Prints its name before, and its duration after.
-pub(crate) fn step<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    println!("==> {what} …");
-    let done = work().with_context(|| format!("{what} failed"))?;
-    println!("    {what}: done in {:.1} s", began.elapsed().as_secs_f64());
-    Ok(done)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cargo_messages_are_kept_without_its_progress_lines() {
+        let printed = "   Compiling syn v2\n    Building [=>  ] 3/40: syn   \r\x1b[Kwarning: unused\n --> a.rs\n";
+        assert_eq!(
+            follow(printed.as_bytes()).unwrap(),
+            "warning: unused\n --> a.rs\n"
+        );
+    }
+
+    #[test]
+    fn a_failure_quotes_both_outputs() {
+        let failing = program("sh").args(["-c", "expr 20 + 1; expr 20 + 2 >&2; false"]);
+        let error = failing.quiet().unwrap_err().to_string();
+        assert!(error.ends_with("\n21\n22\n"), "{error}");
+    }
 }

@@ -3,18 +3,23 @@
 
 pub(crate) mod end_to_end;
 mod level;
+mod optional;
 mod parts;
 mod schedule;
+mod suites;
+mod systems;
 mod tally;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use crate::progress::{self, Progress};
 use crate::tools;
-use parts::{LONG_PARTS, PARTS, Part};
-pub(crate) use parts::{benchmark, oldest};
+use parts::{PARTS, Part};
+pub(crate) use parts::{advisories, benchmark, oldest};
 use schedule::Lane;
+pub(crate) use suites::Suite;
 use tally::{Show, Tally};
 
 /// How many of the slowest tests the summary lists.
@@ -23,19 +28,27 @@ const SLOWEST: usize = 10;
 type Row = (&'static str, Tally, (Duration, f64));
 
 /// Runs the parts whose name contains `only`.
-pub(crate) fn run(only: Option<&str>, long: bool) -> Result<()> {
-    level::select(long);
-    if only.is_none() {
+pub(crate) fn run(only: Option<&str>, long: Option<Suite>) -> Result<()> {
+    if long == Some(Suite::All) {
+        return suites::run_each(only);
+    }
+    level::select(long.is_some());
+    let overlaps = only.is_none() && long.is_none();
+    if overlaps {
         tools::in_advance();
     }
     let busy_before = busy_seconds();
     let began = Instant::now();
-    let selected = PARTS
-        .iter()
-        .chain(LONG_PARTS.iter().filter(|_| long))
+    let selected = long
+        .map_or_else(|| PARTS.to_vec(), Suite::parts)
+        .into_iter()
         .filter(|(name, _)| only.is_none_or(|only| name.contains(only)));
-    let rows = schedule::run(selected.map(|&part| {
-        let lane = only.map_or_else(|| parts::lane(part.0), |_| Lane::Main);
+    let rows = schedule::run(selected.map(|part| {
+        let lane = if overlaps {
+            parts::lane(part.0)
+        } else {
+            Lane::Main
+        };
         (lane, move || run_part(part, lane))
     }));
     println!(
@@ -78,6 +91,9 @@ pub(crate) fn run(only: Option<&str>, long: bool) -> Result<()> {
             .iter()
             .for_each(|failure| println!("{name}: {failure}"));
     }
+    for line in optional::left_out() {
+        println!("{line}");
+    }
     println!("{passed} passed, {failed} failed");
     if failed > 0 || passed == 0 {
         bail!("the tests did not pass");
@@ -111,7 +127,17 @@ fn busy_seconds() -> Option<f64> {
 fn timed(name: &'static str, part: fn(Show) -> Result<Tally>, show: Show) -> Row {
     let (began, before) = (Instant::now(), busy_seconds());
 
-    let outcome = part(show).unwrap_or_else(|error| {
+    let outcome = progress::reported(name, || {
+        let (progress, mut ended) = (Progress::current(), 0);
+        part(&mut |line| {
+            if line.starts_with("test ") && line.contains(" ... ") {
+                ended += 1;
+                progress.update(&format!("{ended} tests have ended"));
+            }
+            show(line);
+        })
+    });
+    let outcome = outcome.unwrap_or_else(|error| {
         show(&format!("{error:#}"));
         Tally {
             failed: 1,

@@ -10,8 +10,9 @@ use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
-use crate::shell::{Run, program, step};
-use crate::{paths, ready_made};
+use crate::progress::step;
+use crate::shell::{Run, program};
+use crate::{debian, paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
 const KUBERNETES: &str = "1.34.4";
@@ -28,26 +29,13 @@ pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
 pub(crate) fn static_cargo() -> Run {
     program("cargo")
         .env("RUSTFLAGS", STATIC)
+        // The progress bar says how many crates are left.
+        .env("CARGO_TERM_PROGRESS_WHEN", "always")
+        .env("CARGO_TERM_PROGRESS_WIDTH", "100")
+        .env("CARGO_TERM_COLOR", "never")
         // With huge pages for its allocator, the compiler needs about a tenth less time.
         .env("MALLOC_CONF", "thp:always,metadata_thp:always")
 }
-
-/// Each Debian package, with a file that shows that it is installed.
-const PACKAGES: &[(&str, &str)] = &[
-    ("containerd", "/usr/bin/containerd"),
-    ("runc", "/usr/sbin/runc"),
-    ("containernetworking-plugins", "/usr/lib/cni/bridge"),
-    ("iptables", "/usr/sbin/iptables"),
-    ("iproute2", "/usr/sbin/ip"),
-    ("conntrack", "/usr/sbin/conntrack"),
-    ("catatonit", "/usr/bin/catatonit"),
-    ("openssl", "/usr/bin/openssl"),
-    ("python3-venv", "/usr/share/doc/python3-venv"),
-    ("postgresql", "/usr/bin/psql"),
-    ("xfsprogs", "/usr/sbin/mkfs.xfs"),
-    ("util-linux", "/usr/sbin/losetup"),
-    ("strace", "/usr/bin/strace"),
-];
 
 /// The Go module of everything that the local Kubernetes runs. In a single module, shared
 /// dependencies have one version and are compiled once.
@@ -57,7 +45,6 @@ const LOCAL: &str = "kubernetes";
 /// finds it built.
 static GO: Mutex<()> = Mutex::new(());
 static RELEASED: Mutex<()> = Mutex::new(());
-static DEBIAN: Mutex<()> = Mutex::new(());
 static PYTHON: Mutex<()> = Mutex::new(());
 
 /// Starts to build the tools of later test parts, in the order in which they are needed. Errors are
@@ -78,7 +65,8 @@ pub(crate) fn in_advance() {
 
 /// Installs everything that a local Kubernetes needs.
 pub(crate) fn for_cluster() -> Result<()> {
-    packages()?;
+    debian::install(debian::FOR_CLUSTER)?;
+    runtime()?;
     let bin = paths::bin()?;
     let names = [&PROGRAMS[..], &["kubectl"]].concat();
     let version = Release::Prebuilt.version();
@@ -195,6 +183,7 @@ pub(crate) fn python() -> Result<PathBuf> {
         "flask-cors==6.0.5",
         "fastavro==1.14.0",
     ];
+    debian::install(debian::FOR_PIPELINES)?;
     let _installing = PYTHON.lock();
     let root = paths::cache()?.join("python");
     let (python, stamp) = (root.join("bin/python"), root.join(".installed"));
@@ -207,7 +196,7 @@ pub(crate) fn python() -> Result<PathBuf> {
             .arg(&root)
             .quiet()?;
         program(&python)
-            .args(["-m", "pip", "install", "--quiet"])
+            .args(["-m", "pip", "install"])
             .args(PACKAGES)
             .quiet()?;
         Ok(fs::write(stamp, PACKAGES.join(" "))?)
@@ -235,33 +224,74 @@ pub(crate) fn for_pipelines() -> Result<()> {
 
 /// Prometheus and the program that tests its rules.
 pub(crate) fn prometheus() -> Result<PathBuf> {
-    Ok(unpacked("prometheus", &["prometheus"])?.join("usr/bin"))
+    // Since Debian 13, promtool is a package of its own.
+    Ok(debian::unpacked("prometheus", &["prometheus", "promtool|prometheus"])?.join("usr/bin"))
+}
+
+pub(crate) fn shellcheck() -> Result<PathBuf> {
+    Ok(debian::unpacked("shellcheck", &["shellcheck"])?.join("usr/bin/shellcheck"))
 }
 
 /// MariaDB, for the tests of the worker.
 pub(crate) fn mariadb() -> Result<PathBuf> {
-    // Debian 13 and Ubuntu 24.04 have renamed `libaio1`.
-    let release = fs::read_to_string("/etc/os-release")?;
-    let has_old_name = ["bookworm", "jammy"]
-        .iter()
-        .any(|name| release.contains(name));
-    let aio = if has_old_name {
-        "libaio1"
-    } else {
-        "libaio1t64"
-    };
-    unpacked(
+    debian::unpacked(
         "mariadb",
-        &["mariadb-server-core", "liburing2", aio, "libnuma1"],
+        &[
+            "mariadb-server-core",
+            "liburing2",
+            "libaio1t64|libaio1",
+            "libnuma1",
+        ],
     )
 }
 
-/// The MariaDB of Debian 13, whose log differs from that of version 10.
+/// The MariaDB of Debian 13, whose log differs from that of version 10, with its own C library.
 pub(crate) fn newest_mariadb() -> Result<PathBuf> {
-    let root = paths::cache()?.join("mariadb-11");
-    let script = program("sh").arg(paths::root().join("worker/tests/newest-mariadb.sh"));
-    step("unpacking MariaDB 11", || script.arg(&root).quiet())?;
-    Ok(root)
+    debian::system(
+        "mariadb-11",
+        "trixie",
+        &["--variant=minbase", "--include=mariadb-server-core"],
+    )
+}
+
+/// Installs everything that comes from Debian, and checks that the unpacked programs start.
+pub(crate) fn from_debian() -> Result<()> {
+    debian::install(
+        &[
+            debian::FOR_CLUSTER,
+            debian::FOR_PIPELINES,
+            debian::FOR_TESTS,
+        ]
+        .concat(),
+    )?;
+    let (prometheus, mariadb) = (prometheus()?, mariadb()?);
+    for file in [
+        runtime()?.join("usr/bin/containerd"),
+        prometheus.join("prometheus"),
+        prometheus.join("promtool"),
+        mariadb.join("usr/sbin/mariadbd"),
+        shellcheck()?,
+    ] {
+        let libraries = mariadb.join("usr/lib/x86_64-linux-gnu");
+        program(file)
+            .arg("--version")
+            .env("LD_LIBRARY_PATH", libraries)
+            .quiet()?;
+    }
+    Ok(())
+}
+
+/// The container runtime. Installing it would start a second containerd, or remove Docker's.
+fn runtime() -> Result<PathBuf> {
+    debian::unpacked(
+        "runtime",
+        &[
+            "containerd",
+            "runc",
+            "containernetworking-plugins",
+            "catatonit",
+        ],
+    )
 }
 
 /// MySQL, for the tests of the worker.
@@ -277,47 +307,23 @@ pub(crate) fn newest_postgres() -> Result<PathBuf> {
     ready_made::server(prefix, &["postgresql=18.6"])
 }
 
-/// Installs the real destinations of the sinks, which only the long level uses.
-pub(crate) fn for_sinks() -> Result<()> {
-    const AZURITE: &str = "azurite@3.35.0";
+pub(crate) fn opensearch() -> Result<PathBuf> {
     let packages = &["opensearch=2.19.1", "openjdk=21"];
-    ready_made::server(paths::cache()?.join("opensearch"), packages)?;
+    ready_made::server(paths::cache()?.join("opensearch"), packages)
+}
+
+pub(crate) fn azurite() -> Result<()> {
+    const AZURITE: &str = "azurite@3.35.0";
     let root = paths::cache()?.join("azurite");
     let stamp = root.join(".installed");
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == AZURITE) {
         return Ok(());
-    }
-    if !program("npm").arg("--version").succeeds() {
-        bail!("Node.js is needed to run Azurite: install it with npm");
     }
     step(&format!("installing {AZURITE}"), || {
         let install = program("npm").args(["install", AZURITE, "--prefix"]);
         install.arg(&root).quiet()?;
         Ok(fs::write(stamp, AZURITE)?)
     })
-}
-
-/// Unpacks Debian packages instead of installing them, which would start their servers at boot.
-fn unpacked(name: &str, packages: &[&str]) -> Result<PathBuf> {
-    const UNPACK: &str = r#"for file in *.deb; do dpkg-deb --extract "$file" .; rm "$file"; done"#;
-    let _installing = DEBIAN.lock();
-    let root = paths::cache()?.join(name);
-    let stamp = root.join(".unpacked");
-    if fs::read_to_string(&stamp).is_ok_and(|unpacked| unpacked == packages.join(" ")) {
-        return Ok(root);
-    }
-    step(&format!("unpacking {name}"), || {
-        fs::create_dir_all(&root)?;
-        program("apt-get").args(["update", "-qq"]).quiet()?;
-        program("apt-get")
-            .args(["download", "-qq"])
-            .args(packages)
-            .dir(&root)
-            .quiet()?;
-        program("bash").args(["-euc", UNPACK]).dir(&root).quiet()?;
-        Ok(fs::write(stamp, packages.join(" "))?)
-    })?;
-    Ok(root)
 }
 
 /// MinIO, as the S3 server of pipelines.
@@ -331,46 +337,13 @@ pub(crate) fn minio() -> Result<()> {
         program("go")
             .args([
                 "install",
+                "-v",
                 "github.com/minio/minio@RELEASE.2025-01-20T14-49-07Z",
             ])
             .env("GOBIN", &bin)
             .env("CGO_ENABLED", "0")
             .quiet()
     })
-}
-
-/// Docker's `containerd.io` has its programs in `/usr/bin`, and installing Debian's would remove it.
-fn is_installed(file: &str) -> bool {
-    Path::new(file).exists() || Path::new(&file.replace("/sbin/", "/bin/")).exists()
-}
-
-/// Installs the missing Debian packages.
-pub(crate) fn packages() -> Result<()> {
-    let _installing = DEBIAN.lock();
-    let missing: Vec<&str> = PACKAGES
-        .iter()
-        .filter(|(_, file)| !is_installed(file))
-        .map(|(package, _)| *package)
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    if !program("id").arg("-u").read()?.trim().eq("0") {
-        bail!(
-            "these Debian packages are missing, and only root can install them: {}",
-            missing.join(" ")
-        );
-    }
-    step(
-        &format!("installing Debian packages: {}", missing.join(" ")),
-        || {
-            program("apt-get").args(["update", "-qq"]).quiet()?;
-            let install = program("apt-get")
-                .args(["install", "-y", "-qq", "--no-install-recommends"])
-                .args(&missing);
-            install.env("DEBIAN_FRONTEND", "noninteractive").quiet()
-        },
-    )
 }
 
 /// Builds commands of a pinned Go module into `bin`, unless they were built from the same pins.
@@ -410,6 +383,7 @@ fn go(
         // time. Disabling inlining saves another fifth.
         let build = program("go").args([
             "build",
+            "-v",
             "-buildvcs=false",
             "-gcflags=all=-dwarf=false -l",
             "-ldflags",
@@ -475,7 +449,7 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
         .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", opt_level)
         // Run outside this checkout, which may pin another compiler.
         .dir("/");
-    let what = format!("building the released {package} {BROKER}, which takes minutes");
+    let what = format!("building the released {package} {BROKER}");
     step(&what, || install.quiet())?;
     Ok(binary)
 }

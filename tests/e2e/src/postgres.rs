@@ -30,6 +30,7 @@ impl Postgres {
         let programs = versions
             .flatten()
             .map(|entry| entry.path().join("bin"))
+            .filter(|bin| bin.join("initdb").exists())
             .max()
             .context("a version of PostgreSQL")?;
         // PostgreSQL refuses to run as root.

@@ -25,7 +25,7 @@ pub(super) fn apply<const N: usize>(file: &str, objects: [&str; N]) -> Result<()
 
 pub(super) fn wait(object: &str, holds: &str) -> Result<()> {
     let holds = format!("--for=jsonpath={holds}");
-    kubectl(&["wait", object, &holds, "--timeout=180s"]).map(drop)
+    kubectl(&["wait", object, &holds, "--timeout=10m"]).map(drop)
 }
 
 /// Runs `kubectl get -w` until dropped, and prints each line that differs from the previous line.

@@ -72,7 +72,7 @@ pub(super) fn run() -> Result<()> {
     kubectl(&[
         "delete",
         "--ignore-not-found",
-        "--timeout=180s",
+        "--timeout=10m",
         TOPIC,
         OBJECT,
         "pod/producer",

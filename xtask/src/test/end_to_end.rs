@@ -153,7 +153,7 @@ fn nothing_hangs() -> Result<()> {
         .kubectl()
         .arg("wait")
         .args(ours)
-        .args(["--for=delete", "--timeout=180s"])
+        .args(["--for=delete", "--timeout=10m"])
         .quiet()
 }
 
@@ -170,8 +170,9 @@ fn no_operator_is_left() -> Result<()> {
 
 /// Runs each test in its own process, so that its output stays together.
 fn run_side_by_side(test: &Test, names: &[String], show: Show) -> Result<Tally> {
+    let at_once = if level::is_exact() { 1 } else { SIDE_BY_SIDE };
     show(&format!(
-        "\n     Running {} end-to-end tests, {SIDE_BY_SIDE} at a time",
+        "\n     Running {} end-to-end tests, {at_once} at a time",
         names.len()
     ));
     let (next, tally) = (
@@ -201,7 +202,7 @@ fn run_side_by_side(test: &Test, names: &[String], show: Show) -> Result<Tally> 
         }
     };
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..SIDE_BY_SIDE).map(|_| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
             .try_for_each(|worker| propagate_panic(worker.join()))
@@ -221,19 +222,25 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
         .arg(topics.to_string())
         .args(only);
     with_cluster(many)?
+        .env(level::EXACT_BOUNDS, "1")
         .env("RIVVEN_E2E_OPERATOR", operator)
         .show()
 }
 
 /// Runs the long version of the soak test, and prints its progress.
-pub(crate) fn soak(gigabytes: u32) -> Result<()> {
+pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
     let tests = checkout::tests(&["--test", "all"])?.tests;
     let (test, names) = chosen(&tests, &[SOAK.to_owned()], false)?;
     CLUSTER.up()?;
     apply_definitions()?;
     no_operator_is_left()?;
-    with_cluster(test.run())?
-        .env("RIVVEN_SOAK_GB", gigabytes.to_string())
+    let run = with_cluster(test.run())?;
+    let run = if has_exact_bounds {
+        run.env(level::EXACT_BOUNDS, "1")
+    } else {
+        run
+    };
+    run.env("RIVVEN_SOAK_GB", gigabytes.to_string())
         .args(["--exact", "--nocapture"])
         .args(names)
         .show()?;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 
+use super::optional::{self, Entry};
 use crate::checkout::Test;
 use crate::paths;
 use crate::shell::Run;
@@ -20,7 +21,11 @@ const VARIABLES: [(&str, &str); 5] = [
     ("RIVVEN_LOSSES", "20"),
 ];
 
+/// The environment variable that makes tests check their tight bounds.
+pub(super) const EXACT_BOUNDS: &str = "RIVVEN_EXACT_BOUNDS";
+
 const LONG_ONLY: &str = include_str!("long.txt");
+const BENCHMARKS: &str = include_str!("benchmarks.txt");
 
 pub(super) fn select(is_long: bool) {
     IS_LONG.store(is_long, Ordering::Relaxed);
@@ -30,22 +35,26 @@ pub(super) fn is_long() -> bool {
     IS_LONG.load(Ordering::Relaxed)
 }
 
-/// Makes later tests use strict limits, which hold only for a release build or on an idle machine.
+/// Selects only the benchmarks from now on, with the bounds that hold only for a release build or on an idle machine.
 pub(super) fn use_exact_bounds() {
     IS_EXACT.store(true, Ordering::Relaxed);
 }
 
+pub(super) fn is_exact() -> bool {
+    IS_EXACT.load(Ordering::Relaxed)
+}
+
 /// Passes the test level (short or long) to a test program.
 pub(super) fn apply(test: Run) -> Run {
-    let exact = IS_EXACT.load(Ordering::Relaxed);
     let variables = VARIABLES.into_iter().filter(|_| is_long());
-    let variables = variables.chain(exact.then_some(("RIVVEN_EXACT_BOUNDS", "1")));
+    let variables = variables.chain(is_exact().then_some((EXACT_BOUNDS, "1")));
+    let variables =
+        variables.chain((!optional::MYSQL.is_available()).then_some(("RIVVEN_WITHOUT_MYSQL", "1")));
     variables.fold(test, |test, (name, value)| test.env(name, value))
 }
 
-/// Returns the package folder and the test name prefix of each entry in `long.txt`.
-fn long_only() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let entries = LONG_ONLY.lines().filter(|line| !line.starts_with('#'));
+fn entries(list: &'static str) -> impl Iterator<Item = Entry> {
+    let entries = list.lines().filter(|line| !line.starts_with('#'));
     entries.filter_map(|line| line.split_once(' '))
 }
 
@@ -55,20 +64,41 @@ fn is_listed((folder, start): (&str, &str), program: &Test, name: &str) -> bool 
 
 /// Returns true if this level runs the test.
 pub(super) fn includes(program: &Test, name: &str) -> bool {
-    is_long() || !long_only().any(|entry| is_listed(entry, program, name))
+    let names_it = |entry| is_listed(entry, program, name);
+    let missing = || optional::ALL.iter().filter(|server| !server.is_available());
+    if missing()
+        .flat_map(|server| server.tests)
+        .copied()
+        .any(names_it)
+    {
+        return false;
+    }
+    if is_exact() {
+        return entries(BENCHMARKS).any(names_it);
+    }
+    is_long()
+        || !entries(LONG_ONLY).any(names_it)
+        || missing()
+            .flat_map(|server| server.substitutes)
+            .copied()
+            .any(names_it)
 }
 
-/// Returns the arguments that make a test program skip the tests outside this level.
-pub(super) fn skips(program: &Test) -> Result<Vec<String>> {
-    let names = program.names(&[])?.into_iter();
-    let skipped = names.filter(|name| !includes(program, name));
-    let skips = skipped.map(|name| format!("--skip={name}"));
-    Ok(skips.chain(["--exact".to_owned()]).collect())
+/// Returns the tests of a program that this level runs and whose name contains one of `filters`.
+pub(super) fn names(program: &Test, filters: &[&str]) -> Result<Vec<String>> {
+    let mut names = program.names(&filters.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    names.retain(|name| includes(program, name));
+    Ok(names)
 }
 
-/// Fails if an entry of `long.txt` matches no test. Otherwise a renamed test would run at both levels.
+/// Fails if an entry of a list matches no test. Otherwise a renamed test would run at the wrong level.
 pub(super) fn check_list(programs: &[Test]) -> Result<()> {
-    let mut stale: Vec<_> = long_only().collect();
+    let mut stale: Vec<_> = entries(LONG_ONLY).chain(entries(BENCHMARKS)).collect();
+    stale.extend(
+        optional::ALL
+            .iter()
+            .flat_map(|server| [server.tests, server.substitutes].concat()),
+    );
     for program in programs {
         for name in program.names(&[])? {
             stale.retain(|&entry| !is_listed(entry, program, &name));
@@ -76,7 +106,7 @@ pub(super) fn check_list(programs: &[Test]) -> Result<()> {
     }
     ensure!(
         stale.is_empty(),
-        "xtask/src/test/long.txt names tests that do not exist: {stale:?}"
+        "the lists in xtask/src/test name tests that do not exist: {stale:?}"
     );
     Ok(())
 }

@@ -6,34 +6,32 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, bail};
 
 use super::end_to_end::{self, CLUSTER, E2E, package};
-use super::level;
 use super::schedule::Lane;
 use super::tally::{ONE, Show, Tally, count, with_test_output};
+use super::{level, optional};
 use crate::checkout::{self, Built, Test};
 use crate::shell::{self, Run, program};
-use crate::{generate, paths, quick_start, tools};
+use crate::{debian, generate, paths, quick_start, tools};
 
 /// The conformance tests of a broker. They mostly wait, so many run in parallel.
 const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
 const WITH_BROKER: [&str; 3] = [CONFORMANCE, "backup", "proxy"];
 
-const WORKER: &str = "worker";
+pub(super) const WORKER: &str = "worker";
 
 pub(super) type Part = (&'static str, fn(Show) -> Result<Tally>);
 
-const SIDE_BY_SIDE: &str = "end to end, side by side";
+pub(super) const SIDE_BY_SIDE: &str = "end to end, side by side";
 const QUICK_START: &str = "quick start";
-const MODEL: &str = "proofs and model";
-const BROKER: &str = "what a broker must answer";
-const ONE_AT_A_TIME: &str = "end to end, one at a time";
+pub(super) const WITHOUT_CLUSTER: &str = "tests without a cluster";
+pub(super) const MODEL: &str = "proofs and model";
+pub(super) const BROKER: &str = "what a broker must answer";
+pub(super) const ONE_AT_A_TIME: &str = "end to end, one at a time";
 
 /// Returns which other parts may run at the same time as a part.
 pub(super) fn lane(part: &str) -> Lane {
     match part {
-        // The long level of these two parts measures latencies and rates, which other load would distort.
-        // Only the model can still run meanwhile, at idle priority.
-        BROKER | ONE_AT_A_TIME if level::is_long() => Lane::Exclusive,
         QUICK_START | SIDE_BY_SIDE | ONE_AT_A_TIME => Lane::Cluster,
         MODEL | BROKER => Lane::Background,
         _ => Lane::Main,
@@ -52,12 +50,15 @@ pub(super) const PARTS: &[Part] = &[
     (QUICK_START, |_| {
         // The chart installs the CRDs, so it needs a new cluster.
         CLUSTER.down()?;
-        let tested = quick_start::test(CLUSTER);
+        let tested = CLUSTER.up().and_then(|()| quick_start::test(CLUSTER));
         let removed = CLUSTER.down();
         tested.and(removed).map(|()| ONE)
     }),
     ("build and clippy", |_| lints()),
-    ("licences and dependencies", |_| dependencies()),
+    ("licences and dependencies", |_| {
+        cargo_deny(&["bans", "licenses", "sources"]).map(|()| ONE)
+    }),
+    ("shell scripts", |_| shell_scripts()),
     ("Python types", |_| {
         let mypy =
             program(tools::python()?).args(["-m", "mypy", "--strict", "--cache-dir=/dev/null"]);
@@ -80,7 +81,7 @@ pub(super) const PARTS: &[Part] = &[
         CLUSTER.down()?;
         end_to_end::side_by_side(tests()?, &[], show)
     }),
-    ("tests without a cluster", |show| {
+    (WITHOUT_CLUSTER, |show| {
         let others = [&WITH_BROKER[..], &[E2E, WORKER]].concat();
         let tests = tests()?.iter().filter(|test| {
             !is_timeless(test) && !others.iter().any(|other| test.package == package(other))
@@ -89,24 +90,18 @@ pub(super) const PARTS: &[Part] = &[
     }),
     ("alerts and dashboards", |_| monitoring()),
     (BROKER, |show| {
-        tools::packages()?;
-        tools::minio()?;
-        if level::is_long() {
-            tools::connect()?;
-            tools::python_client()?;
-        }
+        install_for_broker()?;
         let (broker, python) = (tools::broker()?, tools::python()?);
         let tests = tests()?
             .iter()
             .filter(|test| WITH_BROKER.map(package).contains(&test.package));
         let with = |test: &Test| {
-            let run = measuring(test)
+            let run = test
+                .run()
                 .env("RIVVEN_RELEASED_BROKER", &broker)
                 .env("RIVVEN_PYTHON", &python);
             if test.package == package(CONFORMANCE) {
                 run.env("RUST_TEST_THREADS", "6")
-            } else if level::is_long() {
-                run
             } else {
                 run.env("RUST_TEST_THREADS", "3")
             }
@@ -124,52 +119,39 @@ pub(super) const PARTS: &[Part] = &[
     // It starts after the parallel end-to-end tests have ended, because its load would delay their probes.
     (WORKER, |show| {
         install_for_worker()?;
-        run_all([worker_tests()?].into_iter(), measuring, show)
+        run_all([worker_tests()?].into_iter(), Test::run, show)
     }),
 ];
 
-/// The parts that only the long level has.
-pub(super) const LONG_PARTS: &[Part] = &[
-    // Only the simulator has one, but rustdoc must analyze every library to find it.
-    ("doc tests", |show| count(checkout::examples()?, show)),
-    ("newest PostgreSQL", |show| {
-        install_for_worker()?;
-        let run = worker_tests()?
-            .run()
-            .args(["postgres", "generated::", "losses::"]);
-        let run = run.env("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
-        count(with_test_output(run), show)
-    }),
-    ("newest MariaDB", |show| {
-        install_for_worker()?;
-        let run = worker_tests()?.run().args(["mysql", "mariadb"]);
-        let run = run.env("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
-        count(with_test_output(run), show)
-    }),
-    ("benchmark of sources", |_| benchmark().map(|()| ONE)),
-    ("soak", |_| {
-        let soaked = end_to_end::soak(5);
-        soaked.and(CLUSTER.down()).map(|()| ONE)
-    }),
-    ("oldest Kubernetes", |_| oldest().map(|()| ONE)),
-    // The last part, because any later part would use the release build.
-    ("exact bounds", exact_bounds),
-];
-
-fn install_for_worker() -> Result<()> {
-    tools::packages()?;
+fn install_for_broker() -> Result<()> {
+    debian::install(&[debian::FOR_CLUSTER, debian::FOR_TESTS].concat())?;
     tools::for_pipelines()?;
-    for install in [tools::broker, tools::connect, tools::mariadb, tools::mysql] {
-        install()?;
-    }
     if level::is_long() {
-        tools::newest_postgres()?;
-        tools::for_sinks()?;
+        tools::connect()?;
+        optional::PYTHON_CLIENT.install()?;
     }
     Ok(())
 }
 
-fn worker_tests() -> Result<&'static Test> {
+pub(super) fn install_for_worker() -> Result<()> {
+    debian::install(&[debian::FOR_CLUSTER, debian::FOR_TESTS].concat())?;
+    tools::for_pipelines()?;
+    for install in [tools::broker, tools::connect, tools::mariadb] {
+        install()?;
+    }
+    if level::is_long() {
+        for server in [
+            optional::NEWEST_POSTGRES,
+            optional::OPENSEARCH,
+            optional::AZURITE,
+        ] {
+            server.install()?;
+        }
+    }
+    optional::MYSQL.install()
+}
+
+pub(super) fn worker_tests() -> Result<&'static Test> {
     let is_worker = |test: &&Test| test.is(&package(WORKER), "all");
     tests()?
         .iter()
@@ -179,39 +161,15 @@ fn worker_tests() -> Result<&'static Test> {
 
 /// Measures the rate of a CDC source, with the release build of the worker and an optimized broker.
 pub(crate) fn benchmark() -> Result<()> {
-    tools::packages()?;
+    debian::install(debian::FOR_PIPELINES)?;
     worker_tests()?
         .run()
         .args(["source_benchmark::", "--nocapture", "--test-threads=1"])
         .env("RIVVEN_BENCHMARK", "1")
+        .env(level::EXACT_BOUNDS, "1")
         .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
         .env("RIVVEN_WORKER", checkout::released("rivven-worker")?)
         .show()
-}
-
-/// Runs the tests whose bounds hold only for a release build or on an idle machine, one at a time.
-fn exact_bounds(show: Show) -> Result<Tally> {
-    level::use_exact_bounds();
-    let model = tests()?.iter().filter(|test| is_model(test));
-    let polls = model.map(|test| test.run().args(["large_input::", "--test-threads=1"]));
-    let mut tally = Tally::default();
-    for run in polls {
-        tally = tally + count(with_test_output(run), show)?;
-    }
-    checkout::use_released()?;
-    let only = |name: &str| [name.to_owned()];
-    tally = tally + end_to_end::one_at_a_time(tests()?, &only("alone::quiet::"), show)?;
-    tally = tally + end_to_end::side_by_side(tests()?, &only("a_ca_is_rotated"), show)?;
-    CLUSTER.down().map(|()| tally)
-}
-
-/// The long forms of these tests compare rates, so nothing else of their program runs meanwhile.
-fn measuring(test: &Test) -> Run {
-    if level::is_long() {
-        test.run().env("RUST_TEST_THREADS", "1")
-    } else {
-        test.run()
-    }
 }
 
 /// Builds all test programs and benchmarks on first use.
@@ -223,7 +181,7 @@ fn built() -> Result<&'static Built> {
     BUILT.get().context("tests")
 }
 
-fn tests() -> Result<&'static [Test]> {
+pub(super) fn tests() -> Result<&'static [Test]> {
     built().map(|built| built.tests.as_slice())
 }
 
@@ -247,22 +205,32 @@ fn is_model(test: &Test) -> bool {
     test.is(&paths::root(), "model")
 }
 
-fn run_all<'a>(
+pub(super) fn run_all<'a>(
     tests: impl Iterator<Item = &'a Test>,
     run: impl Fn(&Test) -> Run,
     show: Show,
 ) -> Result<Tally> {
     let mut tally = Tally::default();
     for test in tests {
-        show(&format!("\n     Running {test}"));
-        tally = tally + count(with_test_output(run(test)).args(level::skips(test)?), show)?;
+        tally = tally + run_matching(test, &[], run(test), show)?;
     }
     Ok(tally)
+}
+
+/// Runs the tests of this level whose name contains one of `filters`, or all of this level.
+pub(super) fn run_matching(test: &Test, filters: &[&str], run: Run, show: Show) -> Result<Tally> {
+    let names = level::names(test, filters)?;
+    if names.is_empty() {
+        return Ok(Tally::default());
+    }
+    show(&format!("\n     Running {test}"));
+    count(with_test_output(run).arg("--exact").args(names), show)
 }
 
 /// Tests the CRDs and every sample on the oldest supported Kubernetes. Not part of every run,
 /// because it builds its own API server.
 pub(crate) fn oldest() -> Result<()> {
+    debian::install(debian::FOR_TESTS)?;
     let (etcd, apiserver) = tools::oldest()?;
     let state = paths::cache()?.join("oldest");
     let script = program(paths::root().join("tests/cluster/oldest.sh"))
@@ -290,33 +258,25 @@ pub(crate) fn oldest() -> Result<()> {
         .show()
 }
 
-/// Runs `cargo deny`. If the advisory database cannot be fetched, reports that and checks the rest.
-fn dependencies() -> Result<Tally> {
-    let deny = tools::cargo_deny()?;
-    program(&deny)
-        .args([
-            "--log-level",
-            "error",
-            "--all-features",
-            "check",
-            "bans",
-            "licenses",
-            "sources",
-        ])
+fn cargo_deny(checks: &[&str]) -> Result<()> {
+    let deny = program(tools::cargo_deny()?).args(["--log-level", "error", "check"]);
+    deny.args(checks).dir(paths::root()).show()
+}
+
+/// Not a part of the tests, because its result depends on the day and on the internet.
+pub(crate) fn advisories() -> Result<()> {
+    cargo_deny(&["advisories"])
+}
+
+fn shell_scripts() -> Result<Tally> {
+    let check =
+        r#""$0" --external-sources --source-path=SCRIPTDIR .ci/run xtask/*.sh tests/*/*.sh"#;
+    program("sh")
+        .args(["-c", check])
+        .arg(tools::shellcheck()?)
         .dir(paths::root())
-        .show()?;
-    let advisories = program(&deny)
-        .args(["check", "advisories"])
-        .dir(paths::root())
-        .read();
-    match advisories {
-        Ok(_) => Ok(ONE + ONE),
-        Err(error) if format!("{error:#}").contains("failed to fetch advisory database") => {
-            println!("    NOT CHECKED: advisories, as their database cannot be fetched from here");
-            Ok(ONE)
-        }
-        Err(error) => Err(error),
-    }
+        .show()
+        .map(|()| ONE)
 }
 
 fn chart() -> Result<Tally> {

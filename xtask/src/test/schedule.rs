@@ -12,8 +12,6 @@ pub(super) enum Lane {
     /// It uses the local Kubernetes, so it starts when the previous such job has ended. Later jobs
     /// wait only for its start.
     Cluster,
-    /// It starts like a `Cluster` job, and later jobs wait for its end.
-    Exclusive,
     /// No job waits for it.
     Background,
 }
@@ -31,11 +29,11 @@ pub(super) fn run<T: Send>(
     std::thread::scope(|scope| {
         let (mut results, mut on_cluster, mut background) = (Vec::new(), None, Vec::new());
         for (lane, job) in jobs {
-            if matches!(lane, Lane::Cluster | Lane::Exclusive) {
+            if matches!(lane, Lane::Cluster) {
                 results.extend(on_cluster.take().map(join));
             }
             match lane {
-                Lane::Main | Lane::Exclusive => results.push(job()),
+                Lane::Main => results.push(job()),
                 Lane::Cluster => on_cluster = Some(scope.spawn(job)),
                 Lane::Background => background.push(scope.spawn(job)),
             }
@@ -54,7 +52,7 @@ mod tests {
     use std::sync::mpsc::channel;
     use std::time::Duration;
 
-    use super::Lane::{self, Background, Cluster, Exclusive, Main};
+    use super::Lane::{self, Background, Cluster, Main};
 
     /// Returns true if the second job starts while the first job waits for it.
     fn overlap(lanes: [Lane; 2], timeout: Duration) -> bool {
@@ -82,12 +80,7 @@ mod tests {
 
     #[test]
     fn jobs_wait_where_their_lanes_require_it() {
-        for lanes in [
-            [Cluster, Cluster],
-            [Cluster, Exclusive],
-            [Exclusive, Background],
-            [Main, Cluster],
-        ] {
+        for lanes in [[Cluster, Cluster], [Main, Background], [Main, Cluster]] {
             assert!(!overlap(lanes, Duration::from_millis(100)), "{lanes:?}");
         }
     }

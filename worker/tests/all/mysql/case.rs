@@ -23,9 +23,11 @@ pub(super) fn random() -> fastrand::Rng {
     fastrand::Rng::with_seed(rivven_test_support::seed::seed(1))
 }
 
-/// Returns `usual`, or both MySQL and MariaDB in the long run.
+/// Returns `usual`, or both MySQL and MariaDB in the long run. Debian has only MariaDB.
 pub(super) fn flavors(usual: Flavor) -> Vec<Flavor> {
-    if is_long() {
+    if std::env::var_os("RIVVEN_WITHOUT_MYSQL").is_some() {
+        vec![Flavor::Mariadb]
+    } else if is_long() {
         vec![Flavor::Mysql, Flavor::Mariadb]
     } else {
         vec![usual]

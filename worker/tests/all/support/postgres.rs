@@ -44,6 +44,7 @@ pub(crate) fn default_programs() -> PathBuf {
             .expect("install postgresql, or set RIVVEN_POSTGRES");
         versions
             .map(|version| version.unwrap().path().join("bin"))
+            .filter(|bin| bin.join("initdb").exists())
             .max()
             .unwrap()
     };

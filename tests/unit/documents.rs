@@ -9,8 +9,8 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Each program with subcommands, and the folder that declares its arguments.
 const PROGRAMS: [(&str, &str); 4] = [
     ("cargo xtask ", "xtask/src/main.rs"),
-    ("kubectl rivven ", "plugin/src/"),
-    ("rivven-backup ", "backup/src/"),
+    ("kubectl rivven ", "crates/plugin/src/"),
+    ("rivven-backup ", "crates/backup/src/"),
     ("rivven-operator ", "src/process/cli.rs"),
 ];
 

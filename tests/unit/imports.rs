@@ -1,5 +1,5 @@
 //! Checks that the files of a crate have no import cycles, and that the folders of `src/`,
-//! `src/broker/` and `backup/src/` form layers. `fsm/tests/all/floors.rs` checks the stricter order
+//! `src/broker/` and `crates/backup/src/` form layers. `fsm/tests/all/floors.rs` checks the stricter order
 //! of `fsm/`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,10 +145,10 @@ fn in_cycles(imports: &Imports) -> Vec<String> {
 fn no_files_import_each_other() {
     for folder in [
         "src",
-        "backup/src",
-        "client/src",
-        "proxy/src",
-        "worker/src",
+        "crates/backup/src",
+        "crates/client/src",
+        "crates/proxy/src",
+        "crates/worker/src",
         "xtask/src",
     ] {
         let cycles = in_cycles(&imports_in(folder));
@@ -187,7 +187,7 @@ fn folders_import_only_from_lower_layers() {
     let operator = imports_in("src");
     assert_layers(&operator, &[], OPERATOR);
     assert_layers(&operator, &["broker".to_owned()], BROKER);
-    assert_layers(&imports_in("backup/src"), &[], BACKUP);
+    assert_layers(&imports_in("crates/backup/src"), &[], BACKUP);
 }
 
 #[test]

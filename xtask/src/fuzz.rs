@@ -21,9 +21,14 @@ const RANDOM: &[(&str, &str, &str, &str)] = &[
         "model",
         "the_order_of_the_controllers",
     ),
-    ("worker", "rivven-worker", "all", "pgoutput::"),
-    ("worker", "rivven-worker", "all", "mysql::decoder::"),
-    ("proxy", "rivven-proxy", "rivven_proxy", "inspect::fuzz::"),
+    ("crates/worker", "rivven-worker", "all", "pgoutput::"),
+    ("crates/worker", "rivven-worker", "all", "mysql::decoder::"),
+    (
+        "crates/proxy",
+        "rivven-proxy",
+        "rivven_proxy",
+        "inspect::fuzz::",
+    ),
     ("tests/sim", "rivven-sim", "all", "in_any_order"),
     ("tests/broker", "rivven-test-broker", "all", "chaos::"),
 ];

@@ -27,47 +27,47 @@ pub(super) const MYSQL: Optional = Optional {
     installer: "micromamba",
     install: || tools::mysql().map(drop),
     tests: &[
-        ("worker", "generated::mysql"),
+        ("crates/worker", "generated::mysql"),
         (
-            "worker",
+            "crates/worker",
             "mysql::copies::copies_match_their_tables_on_mysql",
         ),
-        ("worker", "mysql::failover::mysql_"),
-        ("worker", "mysql::transactions::mysql_"),
-        ("worker", "mysql::values::mysql_"),
-        ("worker", "verify::mysql_"),
+        ("crates/worker", "mysql::failover::mysql_"),
+        ("crates/worker", "mysql::transactions::mysql_"),
+        ("crates/worker", "mysql::values::mysql_"),
+        ("crates/worker", "verify::mysql_"),
     ],
     substitutes: &[
-        ("worker", "generated::mariadb"),
-        ("worker", "mysql::failover::mariadb_"),
+        ("crates/worker", "generated::mariadb"),
+        ("crates/worker", "mysql::failover::mariadb_"),
     ],
 };
 pub(super) const NEWEST_POSTGRES: Optional = Optional {
     name: "PostgreSQL 18",
     installer: "micromamba",
     install: || tools::newest_postgres().map(drop),
-    tests: &[("worker", "postgres::servers::version_18")],
+    tests: &[("crates/worker", "postgres::servers::version_18")],
     substitutes: &[],
 };
 pub(super) const OPENSEARCH: Optional = Optional {
     name: "OpenSearch 2.19",
     installer: "micromamba",
     install: || tools::opensearch().map(drop),
-    tests: &[("worker", "elasticsearch::opensearch_gives")],
+    tests: &[("crates/worker", "elasticsearch::opensearch_gives")],
     substitutes: &[],
 };
 pub(super) const AZURITE: Optional = Optional {
     name: "Azurite 3.35",
     installer: "npm",
     install: tools::azurite,
-    tests: &[("worker", "azurite::")],
+    tests: &[("crates/worker", "azurite::")],
     substitutes: &[],
 };
 pub(super) const PYTHON_CLIENT: Optional = Optional {
     name: "Rivven's client for Python 3.12",
     installer: "micromamba",
     install: tools::python_client,
-    tests: &[("proxy", "published::the_python_client")],
+    tests: &[("crates/proxy", "published::the_python_client")],
     substitutes: &[],
 };
 pub(super) const ALL: &[Optional] = &[MYSQL, NEWEST_POSTGRES, OPENSEARCH, AZURITE, PYTHON_CLIENT];

@@ -16,8 +16,9 @@ use crate::{debian, generate, paths, quick_start, tools};
 /// The conformance tests of a broker. They mostly wait, so many run in parallel.
 const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
-const WITH_BROKER: [&str; 3] = [CONFORMANCE, "backup", "proxy"];
+const WITH_BROKER: [&str; 3] = [CONFORMANCE, "crates/backup", "crates/proxy"];
 
+const WORKER_PACKAGE: &str = "crates/worker";
 pub(super) const WORKER: &str = "worker";
 
 pub(super) type Part = (&'static str, fn(Show) -> Result<Tally>);
@@ -62,7 +63,7 @@ pub(super) const PARTS: &[Part] = &[
     ("Python types", |_| {
         let mypy =
             program(tools::python()?).args(["-m", "mypy", "--strict", "--cache-dir=/dev/null"]);
-        mypy.arg("proxy/tests/all/published.py")
+        mypy.arg("crates/proxy/tests/all/published.py")
             .dir(paths::root())
             .show()
             .map(|()| ONE)
@@ -82,7 +83,7 @@ pub(super) const PARTS: &[Part] = &[
         end_to_end::side_by_side(tests()?, &[], show)
     }),
     (WITHOUT_CLUSTER, |show| {
-        let others = [&WITH_BROKER[..], &[E2E, WORKER]].concat();
+        let others = [&WITH_BROKER[..], &[E2E, WORKER_PACKAGE]].concat();
         let tests = tests()?.iter().filter(|test| {
             !is_timeless(test) && !others.iter().any(|other| test.package == package(other))
         });
@@ -152,7 +153,7 @@ pub(super) fn install_for_worker() -> Result<()> {
 }
 
 pub(super) fn worker_tests() -> Result<&'static Test> {
-    let is_worker = |test: &&Test| test.is(&package(WORKER), "all");
+    let is_worker = |test: &&Test| test.is(&package(WORKER_PACKAGE), "all");
     tests()?
         .iter()
         .find(is_worker)

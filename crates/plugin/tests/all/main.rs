@@ -1,0 +1,23 @@
+//! Tests the plugin against a simulated API server, mostly with the operator running.
+#![cfg(test)]
+
+#[path = "../../../../tests/model/support/mod.rs"]
+#[allow(dead_code, reason = "the tests of the operator use the rest")]
+mod support;
+mod terminal;
+
+mod all_namespaces;
+mod check;
+mod dashboard;
+mod documents;
+mod logs;
+mod names;
+mod nodes;
+mod plan;
+mod proxy;
+mod raft;
+mod rehearse;
+mod report;
+mod requests;
+mod sources;
+mod status;

@@ -19,10 +19,9 @@ buildah config --env PATH=/usr/local/bin:/usr/bin --env CARGO_HOME=/usr/local/ca
 buildah commit --quiet --rm "$base" localhost/rust
 
 build() { buildah build --layers --isolation chroot --pull-never --build-arg BUILDER=localhost/rust "$@" .; }
-SECONDS=0
-build --tag "$image"
-took=$SECONDS
+TIMEFORMAT='The build took %0R s, with %0U s of user time and %0S s of system time.'
+time build --tag "$image"
 buildah push --quiet "$image" "oci-archive:$archive:$image"
 build --target worker --tag localhost/rivven-worker
 buildah run --isolation chroot "$(buildah from --pull-never localhost/rivven-worker)" /rivven-worker --version
-echo "The build took $took s. The image has $(buildah images --format '{{.Size}}' "$image"), and $(stat -c %s "$archive") bytes compressed."
+echo "The image has $(buildah images --format '{{.Size}}' "$image"), and $(stat -c %s "$archive") bytes compressed."

@@ -18,6 +18,7 @@ use crate::shell::{Run, program};
 use crate::tools::{TARGET, static_cargo};
 
 static PROFILE: OnceLock<&str> = OnceLock::new();
+static OVERRIDE: OnceLock<&str> = OnceLock::new();
 
 /// The programs that this process has built.
 static BUILT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -27,6 +28,12 @@ static RELEASED: OnceLock<PathBuf> = OnceLock::new();
 /// Selects the profile that optimizes every measured program. Call it before the first build.
 pub(crate) fn optimize() {
     PROFILE.get_or_init(|| "local");
+}
+
+/// Leaves the operator unoptimized, because optimizing it takes minutes on a single core. Only the
+/// tests on the model gain that time back. Call it before the first build.
+pub(crate) fn skip_optimizing_the_operator() {
+    OVERRIDE.get_or_init(|| "--config=profile.quick.package.rivven-operator.opt-level=0");
 }
 
 fn profile() -> &'static str {
@@ -239,6 +246,7 @@ fn cargo_build() -> Result<Run> {
 fn cargo(what: &str) -> Result<Run> {
     let cargo = static_cargo()
         .args([what, "--profile", profile(), "--locked", "--target", TARGET])
+        .args(OVERRIDE.get())
         .env("CARGO_BUILD_BUILD_DIR", paths::cache()?.join("build"))
         .env(
             "RUSTC_WORKSPACE_WRAPPER",

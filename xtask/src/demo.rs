@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 use self::kubectl::{CLUSTER, Watch, apply};
-use crate::cluster::Cluster;
 use crate::progress::step;
 use crate::shell::{in_the_background, propagate_panic};
 use crate::{checkout, images, paths, quick_start, tools};

@@ -185,6 +185,14 @@ fn main() -> ExitCode {
     cli.kubernetes.select();
     if cli.task.measures() {
         checkout::optimize();
+    } else if matches!(
+        cli.task,
+        Task::Demo { .. }
+            | Task::Up {
+                name: Cluster::Demo
+            }
+    ) {
+        checkout::skip_optimizing_the_operator();
     }
     match run(cli.task) {
         Ok(()) => ExitCode::SUCCESS,

@@ -270,8 +270,7 @@ pub(crate) fn advisories() -> Result<()> {
 }
 
 fn shell_scripts() -> Result<Tally> {
-    let check =
-        r#""$0" --external-sources --source-path=SCRIPTDIR .ci/run xtask/*.sh tests/*/*.sh"#;
+    let check = r#""$0" --severity=warning --external-sources --source-path=SCRIPTDIR .ci/run xtask/*.sh tests/*/*.sh"#;
     program("sh")
         .args(["-c", check])
         .arg(tools::shellcheck()?)

@@ -31,7 +31,7 @@ for ((n = 0; n < 20; n++)); do # what a runtime started while it was ended
 done
 # Containers whose shim was killed keep running: they are found by their working state under ours.
 for shim in $(grep -slF "$STATE/" /proc/[0-9]*/cmdline 2>/dev/null | cut -d/ -f3); do
-  case "$(tr '\0' ' ' <"/proc/$shim/cmdline" 2>/dev/null)" in *containerd-shim*) end KILL "$shim" ;; esac
+  case "$(tr '\0' ' ' 2>/dev/null <"/proc/$shim/cmdline")" in *containerd-shim*) end KILL "$shim" ;; esac
 done
 awk -v s="$STATE/" 'index($2, s) == 1 {print $2}' /proc/mounts | sort -r | xargs -r -n1 umount -l
 losetup -l -n -O NAME,BACK-FILE 2>/dev/null | awk -v s="$STATE/" 'index($2, s) == 1 {print $1}' | xargs -r -n1 losetup -d

@@ -48,13 +48,15 @@ servers_run() {
 }
 # Waits for a command to succeed. The limit suits a slow machine, because a server that exits ends the wait at once.
 await() {
-  local what=$1 deadline=$((SECONDS + 900))
+  local what=$1 deadline=$((SECONDS + 900)) began pause
   shift
   echo "waiting for $what" >&2
-  until "$@" >/dev/null 2>&1; do
+  until began=${EPOCHREALTIME//[.,]/} && "$@" >/dev/null 2>&1; do
+    # On a slow machine, kubectl would otherwise take a whole core from the server that it waits for.
+    pause=$((100000 + 2 * (${EPOCHREALTIME//[.,]/} - began)))
     servers_run || return 1
     ((SECONDS < deadline)) || { echo "timed out after 15 minutes waiting for $what; the logs are in $STATE/log" >&2 && return 1; }
-    sleep .3
+    sleep "$((pause < 10000000 ? pause : 10000000))e-6"
   done
 }
 # Creates the cgroup for the pods of a node, without which its kubelet exits. Its high weight gives the pods precedence over
@@ -77,7 +79,7 @@ create_cgroup() { # name [root]
 }
 # Both work in the folder of the keys.
 certificate() { # name subject [subjectAltName]
-  openssl req -newkey rsa:2048 -nodes -keyout "$1.key" -out "$1.csr" -subj "$2" 2>/dev/null
+  openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$1.key" -out "$1.csr" -subj "$2" 2>/dev/null
   openssl x509 -req -in "$1.csr" -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 8)" -days 365 -out "$1.crt" \
     -extfile <(echo "extendedKeyUsage=serverAuth,clientAuth"; [ -z "${3:-}" ] || echo "subjectAltName=$3") 2>/dev/null
 }

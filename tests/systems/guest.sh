@@ -36,7 +36,7 @@ mkdir ~/.kube && echo "the owner's kubeconfig" >~/.kube/config
 if [ -n "$services" ]; then
   tar -C "$cache/runtime/usr/bin" -c catatonit | docker import - localhost/owners
   docker run --detach --pull never --name owners localhost/owners /catatonit -P
-elif pgrep -a 'containerd|postgres|mariadb|prometheus'; then
+elif pgrep -af 'containerd|postgres|mariadb|prometheus'; then
   echo "The packages have enabled these services." && exit 1
 fi
 

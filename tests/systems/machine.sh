@@ -22,6 +22,7 @@ mount -t proc proc "$root/proc"
 cp /etc/{hosts,resolv.conf} "$root/etc"
 apt-config dump Acquire | grep -E '^Acquire::(https?::Proxy|Check-)' >"$root/etc/apt/apt.conf.d/90host" || true
 install /dev/stdin "$root/usr/sbin/policy-rc.d" <<<$'#!/bin/sh\nexit 101'
+echo update_initramfs=no >"$root/etc/initramfs-tools/update-initramfs.conf" # QEMU loads that of the original.
 if [ -n "$RIVVEN_SERVICES" ]; then
   inside DEBIAN_FRONTEND=noninteractive sh -c "apt-get update && apt-get install -y --no-install-recommends $RIVVEN_SERVICES" >/dev/null
 fi

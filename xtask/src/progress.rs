@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -13,9 +13,16 @@ thread_local! {
     static CURRENT: RefCell<Progress> = RefCell::default();
 }
 
-/// The last line that the work has printed.
+/// How far a step has come.
 #[derive(Clone, Default)]
-pub(crate) struct Progress(Arc<Mutex<String>>);
+pub(crate) struct Progress(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    last_line: String,
+    /// Only the innermost step reports.
+    has_inner_step: bool,
+}
 
 impl Progress {
     /// The progress of the innermost step of this thread.
@@ -23,10 +30,13 @@ impl Progress {
         CURRENT.with_borrow(Self::clone)
     }
 
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn update(&self, line: &str) {
         if !line.trim().is_empty() {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
-                format!(": {:.100}", line.trim());
+            self.state().last_line = format!(": {:.100}", line.trim());
         }
     }
 }
@@ -52,16 +62,24 @@ fn report_every<T>(
 ) -> T {
     let (began, progress) = (Instant::now(), Progress::default());
     let outer = CURRENT.replace(progress.clone());
+    outer.state().has_inner_step = true;
     let result = std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();
         scope.spawn(move || {
             while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                let last = progress.0.lock().unwrap_or_else(PoisonError::into_inner);
-                print(format!("after {} s{last}", began.elapsed().as_secs()));
+                let state = progress.state();
+                if !state.has_inner_step {
+                    print(format!(
+                        "after {} s{}",
+                        began.elapsed().as_secs(),
+                        state.last_line
+                    ));
+                }
             }
         });
         work()
     });
+    outer.state().has_inner_step = false;
     CURRENT.set(outer);
     result
 }

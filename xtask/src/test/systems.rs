@@ -21,7 +21,7 @@ pub(super) fn debian_13() -> Result<()> {
 }
 
 fn stock_machine(release: &str, services: &[&str]) -> Result<()> {
-    const INSTALLER: &str = "--include=linux-image-amd64,systemd-sysv,udev,dbus,apparmor";
+    const INSTALLER: &str = "--include=linux-image-amd64,systemd-sysv,udev,dbus,apparmor,zstd";
     let programs = [
         "xtask",
         "xtask-preflight",

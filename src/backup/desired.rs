@@ -112,31 +112,12 @@ pub(super) fn object(
         input.spec,
         backup.annotations().get(names::TAKE_OVER_ARCHIVE),
     );
-    let (mut rendered, pod) = match object {
-        Object::Job => (render::job(input), "/spec/template/spec"),
-        Object::CronJob => (
-            spec.schedule.as_ref().map(|_| render::cron_job(input))?,
-            "/spec/jobTemplate/spec/template/spec",
-        ),
-        Object::Follower => (
-            render::follower(input, spec.continuous.as_ref()?),
-            "/spec/template/spec",
-        ),
+    let pod = &mut match object {
+        Object::CronJob if spec.schedule.is_none() => return None,
+        Object::Job | Object::CronJob => render::job_pod(input),
+        Object::Follower => render::follower_pod(input, spec.continuous.as_ref()?),
     };
-    if let (Object::Job, Some(owner)) = (object, take_over) {
-        // A first backup that was refused starts again.
-        let source = &mut rendered["metadata"]["annotations"][names::SOURCE];
-        *source = json!(metadata::hash(&[
-            source.to_string().as_bytes(),
-            owner.as_bytes()
-        ]));
-    }
-    if let (Object::Follower, Some(version)) = (object, &store.secret_version) {
-        // A pod reads its variables only when it starts, so new keys need a new pod.
-        rendered["spec"]["template"]["metadata"]["annotations"][names::STORE_SECRET] =
-            json!(version);
-    }
-    let (pod, mut confirmed) = (rendered.pointer_mut(pod)?, confirmed_losses(backup));
+    let mut confirmed = confirmed_losses(backup);
     confirmed.extend(confirmed_gap(backup));
     if !confirmed.is_empty() {
         set_env(pod, "RIVVEN_BACKUP_CONFIRM_LOSS", &confirmed.join(","));
@@ -153,11 +134,32 @@ pub(super) fn object(
         &spec.destination,
         pod,
     );
-    if object == Object::CronJob && store.is_on_one_node {
-        require_follower_node(pod, &spec.destination);
-    }
-    if object == Object::Job {
-        cluster_client::replace_with_login(&mut rendered);
-    }
-    Some(rendered)
+    Some(match object {
+        Object::Job => {
+            let mut job = render::job_with(pod, input);
+            if let Some(owner) = take_over {
+                // A first backup that was refused starts again.
+                let source = &mut job["metadata"]["annotations"][names::SOURCE];
+                *source = json!(metadata::hash(&[
+                    source.to_string().as_bytes(),
+                    owner.as_bytes()
+                ]));
+            }
+            cluster_client::replace_with_login(&mut job, pod);
+            job
+        }
+        Object::CronJob => {
+            if store.is_on_one_node {
+                require_follower_node(pod, &spec.destination);
+            }
+            render::cron_job_with(pod, input)
+        }
+        Object::Follower => {
+            if let Some(version) = &store.secret_version {
+                // A pod reads its variables only when it starts, so new keys need a new pod.
+                pod.annotate(names::STORE_SECRET, version);
+            }
+            render::follower_with(pod, input)
+        }
+    })
 }

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use crate::api::RivvenBackupSpec;
 use crate::api::backup::Continuous;
 use crate::k8s::metadata::{self, Owner};
-use crate::k8s::pod_spec;
+use crate::k8s::pod_spec::{self, Template};
 use crate::names;
-use crate::shared::archive_job::{self, RESULT, Run};
+use crate::shared::archive_job::{self, RESULT, Run, job_spec};
 
 /// The input for rendering the objects of a backup.
 pub struct Input<'a> {
@@ -37,20 +37,14 @@ impl Input<'_> {
         let name = names::backup(self.name);
         metadata::of(&owner, &name, &names::backup_labels(self.name))
     }
-
-    fn pod_metadata(&self) -> Value {
-        let mut metadata = metadata::of_job_pods(
-            &self.spec.inherited_metadata,
-            &names::backup_labels(self.name),
-        );
-        metadata["annotations"][names::ARCHIVE] =
-            json!(archive_job::archive_id(&self.spec.destination));
-        metadata
-    }
 }
 
 /// Renders the Job of the first backup.
 pub fn job(input: &Input<'_>) -> Value {
+    job_with(&job_pod(input), input)
+}
+
+pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Value {
     let mut metadata = input.metadata();
     // The hash covers the spec, except for the fields that affect only the CronJob.
     let hashed = RivvenBackupSpec {
@@ -62,11 +56,15 @@ pub fn job(input: &Input<'_>) -> Value {
     };
     metadata["annotations"][names::SOURCE] =
         json!(metadata::hash(&[json!(hashed).to_string().as_bytes()]));
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(input) })
+    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
 }
 
 /// Renders the CronJob for all later backups, which run even while the operator is down.
 pub fn cron_job(input: &Input<'_>) -> Value {
+    cron_job_with(&job_pod(input), input)
+}
+
+pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> Value {
     let mut metadata = input.metadata();
     metadata["annotations"][names::SINCE] = json!(input.since);
     json!({
@@ -81,24 +79,13 @@ pub fn cron_job(input: &Input<'_>) -> Value {
             "startingDeadlineSeconds": rivven_fsm::backup::LATEST_START.as_secs(),
             "successfulJobsHistoryLimit": 1,
             "failedJobsHistoryLimit": 1,
-            "jobTemplate": { "metadata": input.pod_metadata(), "spec": job_spec(input) },
+            "jobTemplate": { "metadata": pod.metadata, "spec": job_spec(pod) },
         },
     })
 }
 
 /// Renders the Deployment of the continuous backup.
-pub(super) fn follower(input: &Input<'_>, continuous: &Continuous) -> Value {
-    let interval = (
-        "--interval-seconds",
-        Some(continuous.interval_seconds.to_string()),
-    );
-    let mut pod = run(input, "follow", vec![interval]).pod();
-    pod["restartPolicy"] = json!("Always");
-    let labels = names::follower_labels(input.name);
-    let mut metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
-    if let Some(claim) = archive_job::claim_label(&input.spec.destination) {
-        metadata["labels"][names::ARCHIVE_CLAIM] = json!(claim);
-    }
+pub(super) fn follower_with(pod: &Template, input: &Input<'_>) -> Value {
     json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
@@ -107,20 +94,43 @@ pub(super) fn follower(input: &Input<'_>, continuous: &Continuous) -> Value {
             "replicas": u8::from(!input.spec.suspend),
             // The claim of a folder may attach to one node only.
             "strategy": { "type": "Recreate" },
-            "selector": { "matchLabels": labels },
-            "template": { "metadata": metadata, "spec": pod },
+            "selector": { "matchLabels": names::follower_labels(input.name) },
+            "template": pod,
         },
     })
 }
 
-fn job_spec(input: &Input<'_>) -> Value {
+pub(super) fn follower_pod(input: &Input<'_>, continuous: &Continuous) -> Template {
+    let interval = (
+        "--interval-seconds",
+        Some(continuous.interval_seconds.to_string()),
+    );
+    let labels = names::follower_labels(input.name);
+    let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
+    let mut pod = run(input, "follow", vec![interval]).pod(metadata);
+    pod.spec.restart_policy = Some("Always".into());
+    if let Some(claim) = archive_job::claim_label(&input.spec.destination) {
+        pod.label(names::ARCHIVE_CLAIM, &claim);
+    }
+    pod
+}
+
+/// Builds the pod of the Job and of the CronJob.
+pub(super) fn job_pod(input: &Input<'_>) -> Template {
     let (retention, number) = (&input.spec.retention, |number: u32| number.to_string());
     let options = vec![
         ("--keep-last", retention.keep_last.map(number)),
         ("--keep-days", retention.keep_days.map(number)),
         ("--result", Some(RESULT.to_owned())),
     ];
-    run(input, "create", options).job_spec(&input.pod_metadata())
+    let labels = names::backup_labels(input.name);
+    let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
+    let mut pod = run(input, "create", options).pod(metadata);
+    pod.annotate(
+        names::ARCHIVE,
+        &archive_job::archive_id(&input.spec.destination),
+    );
+    pod
 }
 
 fn run<'a>(
@@ -137,13 +147,11 @@ fn run<'a>(
     ];
     options.extend(archive_job::topics(&spec.topics));
     options.extend(more);
-    let mut security_context = pod_spec::security_context(&spec.security_context);
-    security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
     Run {
         image: input.image,
         archive: &spec.destination,
         service_account: spec.service_account_name.as_deref(),
-        security_context,
+        security_context: pod_spec::storage_security_context(&spec.security_context),
         resources: spec.resources.as_ref(),
         command,
         options,

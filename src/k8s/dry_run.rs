@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::PostParams;
 use rivven_fsm::cluster::pod_check::DryRun;
 use serde_json::{Value, json};
 
-use super::pod_spec::{push, total};
+use super::container::{self, total};
 use super::read::Reader;
 use super::read_cache::Key;
-use super::{compare, redact};
+use super::{compare, redact, volume};
 use crate::api::quantity::nanos;
 use crate::errors::in_words;
 
@@ -38,11 +38,11 @@ pub(crate) fn pod_of(workload: &Value, template: &Value) -> Value {
     let claims = workload["spec"]["volumeClaimTemplates"].as_array();
     for claim in claims.into_iter().flatten() {
         let volume = claim["metadata"]["name"].as_str().unwrap_or_default();
-        let source = json!({ "claimName": format!("{volume}-{name}-0") });
-        push(
-            &mut pod["spec"]["volumes"],
-            json!({ "name": volume, "persistentVolumeClaim": source }),
-        );
+        let volume = json!(volume::claim(volume, &format!("{volume}-{name}-0")));
+        match &mut pod["spec"]["volumes"] {
+            Value::Array(volumes) => volumes.push(volume),
+            none => *none = json!([volume]),
+        }
     }
     pod
 }
@@ -93,7 +93,7 @@ async fn create(
     }
     if let Some(name) = replaces.filter(|_| why.contains("exceeded quota"))
         && let Some(running) = api.get_opt(name).await?
-        && fits_instead_of(&why, &json!(running.spec)) == Some(true)
+        && fits_instead_of(&why, &running.spec.unwrap_or_default()) == Some(true)
     {
         return Ok(DryRun::Passed);
     }
@@ -124,7 +124,7 @@ pub(crate) async fn job_refusal(reader: &Reader, namespace: &str, job: &Value) -
 
 /// Returns whether a quota that refused a pod has room for it without the `running` one, which it
 /// still counts. The quota is the last admission check, so the pod has passed all others.
-fn fits_instead_of(refusal: &str, running: &Value) -> Option<bool> {
+fn fits_instead_of(refusal: &str, running: &PodSpec) -> Option<bool> {
     let amounts = |label: &str| -> Option<BTreeMap<&str, i128>> {
         let list = refusal.split_once(label)?.1.split(", ").next()?;
         let pairs = list.split(',').map(|pair| {
@@ -135,10 +135,16 @@ fn fits_instead_of(refusal: &str, running: &Value) -> Option<bool> {
     };
     let (requested, used) = (amounts("requested: ")?, amounts("used: ")?);
     let fits = |(name, limit): (&str, i128)| {
-        let freed = match name.split_once('.') {
-            _ if matches!(name, "pods" | "count/pods") => nanos("1")?,
-            Some((kind @ ("requests" | "limits"), resource)) => total(running, kind, resource),
-            _ => total(running, "requests", name),
+        let init = running.init_containers.iter().flatten();
+        let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));
+        let all = running.containers.iter().chain(sidecars);
+        let freed = if matches!(name, "pods" | "count/pods") {
+            nanos("1")?
+        } else if let Some(resource) = name.strip_prefix("limits.") {
+            total(all.filter_map(|it| container::limit(it, resource)))
+        } else {
+            let resource = name.strip_prefix("requests.").unwrap_or(name);
+            total(all.filter_map(|it| container::request(it, resource)))
         };
         Some(used.get(name)?.saturating_add(*requested.get(name)?) - freed <= limit)
     };
@@ -154,6 +160,7 @@ mod tests {
     fn a_quota_does_not_count_the_pod_that_is_replaced() {
         let container = |memory| json!({ "resources": { "limits": { "memory": memory } } });
         let running = json!({ "containers": [container("512Mi"), container("32Mi")] });
+        let running: PodSpec = serde_json::from_value(running).unwrap();
         let refusal = |memory: &str| {
             format!(
                 "pods \"x\" is forbidden: exceeded quota: q, requested: limits.memory={memory},pods=1, used: limits.memory=644Mi,pods=2, limited: limits.memory=1Gi,pods=2"

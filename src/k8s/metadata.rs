@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -70,14 +71,15 @@ fn add(metadata: &mut Value, (field, index): (&str, &str), entries: &BTreeMap<St
 }
 
 /// Returns the metadata for the pods of a Job, and for the Jobs of a CronJob.
-pub(crate) fn of_job_pods(inherited: &InheritedMetadata, own: &BTreeMap<String, String>) -> Value {
-    let mut labels = inherited.labels.clone();
-    labels.extend(own.clone());
-    let mut metadata = json!({ "labels": labels });
-    if !inherited.annotations.is_empty() {
-        metadata["annotations"] = json!(inherited.annotations);
+pub(crate) fn of_job_pods(
+    inherited: &InheritedMetadata,
+    own: &BTreeMap<String, String>,
+) -> ObjectMeta {
+    ObjectMeta {
+        labels: Some(of_pods(&inherited.labels, own)),
+        annotations: (!inherited.annotations.is_empty()).then(|| inherited.annotations.clone()),
+        ..Default::default()
     }
-    metadata
 }
 
 /// Returns the labels or annotations of pods. `of_pods` overrides `inherited`.

@@ -1,149 +1,203 @@
-//! Renders the parts that brokers and workers have in common.
+//! The pod template from which brokers, workers and Jobs are rendered.
+//!
+//! Its JSON is hashed, so `None` and an empty list differ: to swap them restarts pods.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::TopologySpreadConstraint;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{
+    Container, PodAffinity, PodAffinityTerm, PodSecurityContext, PodSpec, PodTemplateSpec,
+    SeccompProfile, TopologySpreadConstraint, Volume, WeightedPodAffinityTerm,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use serde::Serialize;
+use serde_json::json;
 
-use super::metadata::label;
+use super::{container, metadata, volume};
 use crate::api::SecurityContextSpec;
-use crate::api::quantity::nanos;
 use crate::names;
 
-/// Returns a security context for Pod Security "restricted", with the user and group of the spec
-/// unless the platform assigns them.
-pub(crate) fn security_context(ids: &SecurityContextSpec) -> Value {
-    let mut context =
-        json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
-    if !ids.assigned_by_platform {
-        context["runAsUser"] = json!(ids.run_as_user);
-        context["runAsGroup"] = json!(ids.fs_group);
-        context["fsGroup"] = json!(ids.fs_group);
-    }
-    context
+pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+/// The mount path of a client's password.
+pub(crate) const LOGIN_DIR: &str = "/etc/rivven-login";
+
+/// A pod template that always has a first container. The large parts are boxed, because it is held
+/// across awaits.
+#[derive(Clone, PartialEq, Serialize)]
+#[serde(into = "PodTemplateSpec")]
+pub(crate) struct Template {
+    pub metadata: ObjectMeta,
+    /// The first container.
+    pub main: Box<Container>,
+    /// The rest of the pod. Its `containers` are the sidecars.
+    pub spec: Box<PodSpec>,
 }
 
-/// Returns the constraints with `selector` as the default, because one without it matches no pod.
-pub(crate) fn spread(
-    constraints: &[TopologySpreadConstraint],
-    selector: &BTreeMap<String, String>,
-) -> Value {
-    let mut constraints = json!(constraints);
-    for constraint in constraints.as_array_mut().into_iter().flatten() {
-        if constraint["labelSelector"].is_null() {
-            constraint["labelSelector"] = json!({ "matchLabels": selector });
+impl From<Template> for PodTemplateSpec {
+    fn from(mut template: Template) -> Self {
+        template.spec.containers.insert(0, *template.main);
+        Self {
+            metadata: Some(template.metadata),
+            spec: Some(*template.spec),
         }
     }
-    constraints
 }
 
-/// Returns a `ServiceMonitor` with the `labels` by which Prometheus selects it.
-pub(crate) fn service_monitor(
-    mut metadata: Value,
-    labels: &BTreeMap<String, String>,
-    selector: &BTreeMap<String, String>,
-    endpoint: &Value,
-) -> Value {
-    label(&mut metadata, labels);
-    json!({
-        "apiVersion": "monitoring.coreos.com/v1",
-        "kind": "ServiceMonitor",
-        "metadata": metadata,
-        "spec": { "selector": { "matchLabels": selector }, "endpoints": [endpoint] },
-    })
-}
-
-pub(crate) fn set_non_empty<const N: usize>(pod: &mut Value, fields: [(&str, Value); N]) {
-    for (field, value) in fields {
-        if ![json!(null), json!([]), json!({})].contains(&value) {
-            pod[field] = value;
+impl Template {
+    /// Returns a pod that gets no token for the API server and no variables of Services.
+    pub(crate) fn new(metadata: ObjectMeta, main: Container, spec: PodSpec) -> Self {
+        let spec = PodSpec {
+            automount_service_account_token: Some(false),
+            // A broker would read the variables of a Service named rivven as its own configuration.
+            enable_service_links: Some(false),
+            ..spec
+        };
+        Self {
+            metadata,
+            main: Box::new(main),
+            spec: Box::new(spec),
         }
+    }
+
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &Container> {
+        std::iter::once(&*self.main).chain(&self.spec.containers)
+    }
+
+    pub(crate) fn hash(&self) -> String {
+        metadata::hash(&[json!(self).to_string().as_bytes()])
+    }
+
+    pub(crate) fn label(&mut self, key: &str, value: &str) {
+        let labels = self.metadata.labels.get_or_insert_default();
+        labels.insert(key.to_owned(), value.to_owned());
+    }
+
+    pub(crate) fn annotate(&mut self, key: &str, value: &str) {
+        let annotations = self.metadata.annotations.get_or_insert_default();
+        annotations.insert(key.to_owned(), value.to_owned());
+    }
+
+    /// Adds a variable to the first container.
+    pub(crate) fn add_env(&mut self, name: &str, value: &str) {
+        push(&mut self.main.env, container::env(name, value));
+    }
+
+    /// Adds a volume, and mounts it read-only in the first container.
+    pub(crate) fn mount(&mut self, path: &str, volume: Volume) {
+        push(
+            &mut self.main.volume_mounts,
+            volume::read_only(&volume.name, path),
+        );
+        push(&mut self.spec.volumes, volume);
+    }
+
+    /// Adds the volume of a claim, and mounts it for writing in the first container.
+    pub(crate) fn mount_claim(&mut self, path: &str, name: &str, claim: &str) {
+        push(&mut self.main.volume_mounts, volume::mount(name, path));
+        push(&mut self.spec.volumes, volume::claim(name, claim));
+    }
+
+    /// Lets `rivven-backup` or `rivven-worker` in the first container log in.
+    pub(crate) fn add_login(&mut self, username: &str, volume: Volume) {
+        self.mount(LOGIN_DIR, volume);
+        self.add_env("RIVVEN_USERNAME", username);
+        self.add_env(
+            "RIVVEN_PASSWORD_FILE",
+            &format!("{LOGIN_DIR}/{}", names::PASSWORD_KEY),
+        );
+    }
+
+    /// Prefers the node of the pods with these labels.
+    pub(crate) fn prefer_node_of(&mut self, labels: BTreeMap<String, String>) {
+        let terms = &mut self
+            .pod_affinity()
+            .preferred_during_scheduling_ignored_during_execution;
+        push(terms, weighted_term(100, labels, HOSTNAME_LABEL));
+    }
+
+    /// Requires the node of the pods with these labels.
+    pub(crate) fn require_node_of(&mut self, labels: BTreeMap<String, String>) {
+        let terms = &mut self
+            .pod_affinity()
+            .required_during_scheduling_ignored_during_execution;
+        push(terms, term(labels, HOSTNAME_LABEL));
+    }
+
+    fn pod_affinity(&mut self) -> &mut PodAffinity {
+        let affinity = self.spec.affinity.get_or_insert_default();
+        affinity.pod_affinity.get_or_insert_default()
     }
 }
 
 /// Appends to a list, which need not exist yet.
-pub(crate) fn push(list: &mut Value, entry: Value) {
-    match list {
-        Value::Array(entries) => entries.push(entry),
-        _ => *list = Value::Array(vec![entry]),
+pub(crate) fn push<T>(list: &mut Option<Vec<T>>, entry: T) {
+    list.get_or_insert_default().push(entry);
+}
+
+pub(crate) fn non_empty<T: Clone + Default + PartialEq>(value: &T) -> Option<T> {
+    (*value != T::default()).then(|| value.clone())
+}
+
+/// Returns a security context for Pod Security "restricted", with the user and group of the spec
+/// unless the platform assigns them.
+pub(crate) fn security_context(ids: &SecurityContextSpec) -> PodSecurityContext {
+    let id = |id| (!ids.assigned_by_platform).then_some(id);
+    PodSecurityContext {
+        run_as_non_root: Some(true),
+        run_as_user: id(ids.run_as_user),
+        run_as_group: id(ids.fs_group),
+        fs_group: id(ids.fs_group),
+        seccomp_profile: Some(SeccompProfile {
+            type_: "RuntimeDefault".into(),
+            localhost_profile: None,
+        }),
+        ..Default::default()
     }
 }
 
-/// Adds a volume to a pod, and mounts it read-only in the first container.
-pub(crate) fn mount(pod: &mut Value, path: &str, volume: Value) {
-    let mount = json!({ "name": volume["name"], "mountPath": path, "readOnly": true });
-    push(&mut pod["containers"][0]["volumeMounts"], mount);
-    push(&mut pod["volumes"], volume);
-}
-
-/// Selects keys of a Secret or ConfigMap for a volume.
-pub(crate) fn items(keys: &[&str]) -> Value {
-    keys.iter()
-        .map(|key| json!({ "key": key, "path": key }))
-        .collect()
-}
-
-/// Returns the volume of a TLS client: the CAs in a ConfigMap, and its own certificate, if any.
-pub(crate) fn client_tls_volume(config_map: &str, secret: Option<&str>) -> Value {
-    let mut sources = json!([{ "configMap": { "name": config_map, "items": items(&["ca.crt"]) } }]);
-    if let Some(name) = secret {
-        push(
-            &mut sources,
-            json!({ "secret": { "name": name, "items": items(&["tls.crt", "tls.key"]) } }),
-        );
-    }
-    json!({ "name": "tls", "projected": { "defaultMode": 0o440, "sources": sources } })
-}
-
-/// The mount path of a client's password.
-pub(crate) const LOGIN_DIR: &str = "/etc/rivven-login";
-
-/// Returns the volume with a client's password, and with no other key of its Secret.
-pub(crate) fn login_volume(secret: &str, key: &str) -> Value {
-    let items = json!([{ "key": key, "path": names::PASSWORD_KEY }]);
-    json!({ "name": "login", "secret": { "secretName": secret, "defaultMode": 0o440, "items": items } })
-}
-
-/// Lets `rivven-backup` or `rivven-worker` in the first container log in.
-pub(crate) fn add_login(pod: &mut Value, username: &str, volume: Value) {
-    mount(pod, LOGIN_DIR, volume);
-    let file = format!("{LOGIN_DIR}/{}", names::PASSWORD_KEY);
-    for (name, value) in [
-        ("RIVVEN_USERNAME", username),
-        ("RIVVEN_PASSWORD_FILE", &file),
-    ] {
-        push(
-            &mut pod["containers"][0]["env"],
-            json!({ "name": name, "value": value }),
-        );
+/// Like [`security_context`], but the kubelet does not visit every file of a volume at each start.
+pub(crate) fn storage_security_context(ids: &SecurityContextSpec) -> PodSecurityContext {
+    PodSecurityContext {
+        fs_group_change_policy: Some("OnRootMismatch".into()),
+        ..security_context(ids)
     }
 }
 
-/// Returns the sum of the `requests` or `limits` of a resource over the containers that run for as
-/// long as the pod, in billionths. A request defaults to its limit.
-pub(crate) fn total(pod: &Value, kind: &str, resource: &str) -> i128 {
-    let list = |field: &str| pod[field].as_array().into_iter().flatten();
-    let sidecars = list("initContainers").filter(|init| init["restartPolicy"] == "Always");
-    let amount = |container: &Value| {
-        let of = |kind: &str| container["resources"][kind][resource].as_str();
-        nanos(of(kind).or(of("limits"))?)
-    };
-    let amounts = list("containers").chain(sidecars).filter_map(amount);
-    amounts.fold(0, i128::saturating_add)
+/// Returns the constraints with `labels` as the default selector, because one without any matches no pod.
+pub(crate) fn spread(
+    constraints: &[TopologySpreadConstraint],
+    labels: &BTreeMap<String, String>,
+) -> Vec<TopologySpreadConstraint> {
+    let mut constraints = constraints.to_vec();
+    for constraint in &mut constraints {
+        constraint
+            .label_selector
+            .get_or_insert_with(|| selector(labels.clone()));
+    }
+    constraints
 }
 
-/// Returns the peer of a network policy that admits the operator, from its namespace if that is
-/// known.
-pub(crate) fn operator_peer(namespace: Option<&str>) -> Value {
-    let namespaces = namespace.map_or_else(
-        || json!({}),
-        |name| json!({ "matchLabels": { names::NAMESPACE: name } }),
-    );
-    json!({ "namespaceSelector": namespaces, "podSelector": { "matchLabels": { names::OPERATOR.0: names::OPERATOR.1 } } })
+pub(crate) fn weighted_term(
+    weight: i32,
+    labels: BTreeMap<String, String>,
+    topology: &str,
+) -> WeightedPodAffinityTerm {
+    WeightedPodAffinityTerm {
+        weight,
+        pod_affinity_term: term(labels, topology),
+    }
 }
 
-/// Returns a selector that matches no pod, for a policy that the operator may not delete.
-pub(crate) fn no_pod(selector: &BTreeMap<String, String>) -> Value {
-    let lacks = |label| json!({ "key": label, "operator": "DoesNotExist" });
-    json!({ "matchLabels": selector, "matchExpressions": selector.keys().map(lacks).collect::<Value>() })
+fn term(labels: BTreeMap<String, String>, topology: &str) -> PodAffinityTerm {
+    PodAffinityTerm {
+        label_selector: Some(selector(labels)),
+        topology_key: topology.into(),
+        ..Default::default()
+    }
+}
+
+const fn selector(labels: BTreeMap<String, String>) -> LabelSelector {
+    LabelSelector {
+        match_labels: Some(labels),
+        match_expressions: None,
+    }
 }

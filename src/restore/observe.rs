@@ -111,16 +111,17 @@ pub(crate) async fn observe_restore(
         .backup_image
         .as_deref()
         .unwrap_or_default();
-    let mut desired = render::job([namespace, name, uid], spec, image);
+    let mut template = render::pod(name, spec, image);
     cluster_client::add_to_pod(
         observer,
         (namespace, &spec.cluster_ref.name),
         &restore.login(),
         &spec.scheduling,
         &spec.source,
-        &mut desired["spec"]["template"]["spec"],
+        &mut template,
     );
-    cluster_client::replace_with_login(&mut desired);
+    let mut desired = render::job_with(&template, [namespace, name, uid], spec);
+    cluster_client::replace_with_login(&mut desired, &template);
     let live = observer
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))

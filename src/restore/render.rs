@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::api::RivvenRestoreSpec;
 use crate::k8s::metadata::{self, Owner};
-use crate::k8s::pod_spec;
+use crate::k8s::pod_spec::{self, Template, push};
 use crate::names;
-use crate::shared::archive_job::{self, RESULT, Run};
+use crate::shared::archive_job::{self, RESULT, Run, job_spec};
 
 /// Hashes the fields that select the data and its target, and `dryRun`. Pod settings are excluded.
 pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
@@ -26,6 +26,14 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
 
 /// The Job of the restore with this name and uid.
 pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &str) -> Value {
+    job_with(&pod(name, spec, image), [namespace, name, uid], spec)
+}
+
+pub(super) fn job_with(
+    pod: &Template,
+    [namespace, name, uid]: [&str; 3],
+    spec: &RivvenRestoreSpec,
+) -> Value {
     let owner = Owner {
         kind: "RivvenRestore",
         name,
@@ -38,6 +46,10 @@ pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &
     // Any spec change replaces the Job, because it may fix pods that were refused.
     metadata["annotations"][names::SOURCE] =
         json!(metadata::hash(&[json!(spec).to_string().as_bytes()]));
+    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
+}
+
+pub(super) fn pod(name: &str, spec: &RivvenRestoreSpec, image: &str) -> Template {
     let target = names::client_service(&spec.cluster_ref.name);
     let mut options = vec![
         ("--source", Some(archive_job::location(&spec.source))),
@@ -49,23 +61,19 @@ pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &
     options.extend(archive_job::topics(&spec.topics));
     let renamed = spec.rename.iter();
     options.extend(renamed.map(|(old, new)| ("--rename", Some(format!("{old}={new}")))));
-    let mut security_context = pod_spec::security_context(&spec.security_context);
-    security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
     let run = Run {
         image,
         archive: &spec.source,
         service_account: spec.service_account_name.as_deref(),
-        security_context,
+        security_context: pod_spec::storage_security_context(&spec.security_context),
         resources: spec.resources.as_ref(),
         command: "restore",
         options,
     };
-    let mut job = run.job_spec(&metadata::of_job_pods(&spec.inherited_metadata, &labels));
+    let labels = names::publish_labels(name);
+    let mut pod = run.pod(metadata::of_job_pods(&spec.inherited_metadata, &labels));
     if spec.dry_run {
-        let arguments = &mut job["template"]["spec"]["containers"][0]["args"];
-        if let Some(arguments) = arguments.as_array_mut() {
-            arguments.push(json!("--dry-run"));
-        }
+        push(&mut pod.main.args, "--dry-run".into());
     }
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job })
+    pod
 }

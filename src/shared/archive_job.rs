@@ -1,11 +1,15 @@
 //! Jobs that run `rivven-backup` on an archive.
 
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{
+    Container, EnvFromSource, PodSecurityContext, PodSpec, ResourceRequirements, SecretEnvSource,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use crate::api::backup::{Destination, TopicChoice};
-use crate::k8s::metadata;
-use crate::k8s::pod_spec::{mount, push};
+use crate::k8s::container::{self, amounts};
+use crate::k8s::pod_spec::Template;
+use crate::k8s::{metadata, volume};
 use crate::names;
 
 /// The mount path of an archive's claim.
@@ -25,7 +29,7 @@ pub(crate) struct Run<'a> {
     pub archive: &'a Destination,
     pub service_account: Option<&'a str>,
     /// The pod's security context.
-    pub security_context: Value,
+    pub security_context: PodSecurityContext,
     pub resources: Option<&'a ResourceRequirements>,
     /// The subcommand.
     pub command: &'static str,
@@ -34,45 +38,37 @@ pub(crate) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Returns the spec of the Job, whose pods have this metadata.
-    pub(crate) fn job_spec(&self, metadata: &Value) -> Value {
-        json!({
-            "backoffLimit": RETRIES,
-            "podFailurePolicy": { "rules": [
-                // A drain does not count as a failure.
-                { "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] },
-                { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": NEEDS_PERSON } },
-            ] },
-            "template": { "metadata": metadata, "spec": self.pod() },
-        })
-    }
-
-    pub(crate) fn pod(&self) -> Value {
-        let mut pod = json!({
+    pub(crate) fn pod(&self, metadata: ObjectMeta) -> Template {
+        let spec = PodSpec {
             // A failed pod is kept, with its termination message.
-            "restartPolicy": "Never",
-            "automountServiceAccountToken": false,
-            "enableServiceLinks": false,
-            "terminationGracePeriodSeconds": 10,
-            "securityContext": self.security_context,
-            "containers": [self.container()],
-        });
-        if let Some(account) = self.service_account {
-            pod["serviceAccountName"] = json!(account);
-        }
+            restart_policy: Some("Never".into()),
+            termination_grace_period_seconds: Some(10),
+            security_context: Some(self.security_context.clone()),
+            service_account_name: self.service_account.map(str::to_owned),
+            ..Default::default()
+        };
+        let mut pod = Template::new(metadata, self.container(), spec);
+        set_env(
+            &mut pod,
+            "RIVVEN_BACKUP_PROGRESS_PORT",
+            &names::PROGRESS_PORT.to_string(),
+        );
         if let Some(claim) = &self.archive.claim_name {
-            let volume = json!({ "claimName": claim });
-            pod["volumes"] = json!([{ "name": "archives", "persistentVolumeClaim": volume }]);
+            pod.mount_claim(ARCHIVES, "archives", claim);
         }
         if let Some(name) = &self.archive.secret_name {
+            pod.main.env_from = Some(vec![EnvFromSource {
+                secret_ref: Some(SecretEnvSource {
+                    name: name.clone(),
+                    optional: None,
+                }),
+                ..Default::default()
+            }]);
             // For what is needed as a file: a private CA, or Google's key. It is optional so that a
             // missing Secret is reported through `envFrom`, in the pod's status.
-            let secret = json!({ "secretName": name, "defaultMode": 0o440, "optional": true });
-            mount(
-                &mut pod,
-                SECRET_DIR,
-                json!({ "name": "store", "secret": secret }),
-            );
+            let mut files = volume::private_secret("store", name, None);
+            files.secret.get_or_insert_default().optional = Some(true);
+            pod.mount(SECRET_DIR, files);
             set_env(&mut pod, "RIVVEN_BACKUP_SECRET_DIR", SECRET_DIR);
         }
         if self.archive.use_metadata_server {
@@ -81,7 +77,7 @@ impl Run<'_> {
         pod
     }
 
-    fn container(&self) -> Value {
+    fn container(&self) -> Container {
         let given = self
             .options
             .iter()
@@ -92,34 +88,33 @@ impl Run<'_> {
             // The kubelet would replace `$(KEY)` by the value of that key in the Secret.
             .map(|argument| argument.replace('$', "$$"))
             .collect();
-        let mut container = json!({
-            "name": names::CONTAINER,
-            "image": self.image,
-            "command": ["/rivven-backup"],
-            "args": arguments,
-            // Not as an option: an older image, which does not know it, would refuse to run.
-            "env": [{ "name": "RIVVEN_BACKUP_PROGRESS_PORT", "value": names::PROGRESS_PORT.to_string() }],
-            "ports": [{ "name": "progress", "containerPort": names::PROGRESS_PORT, "protocol": "TCP" }],
-            "resources": self.resources.map_or_else(
-                || json!({ "requests": { "cpu": "100m", "memory": "64Mi" }, "limits": { "memory": "128Mi" } }),
-                |resources| json!(resources),
-            ),
-            "terminationMessagePath": RESULT,
-            "terminationMessagePolicy": "FallbackToLogsOnError",
-            "securityContext": {
-                "allowPrivilegeEscalation": false,
-                "readOnlyRootFilesystem": true,
-                "capabilities": { "drop": ["ALL"] },
-            },
-        });
-        if let Some(secret) = &self.archive.secret_name {
-            container["envFrom"] = json!([{ "secretRef": { "name": secret } }]);
+        let default = ResourceRequirements {
+            requests: Some(amounts(Some("100m"), "64Mi")),
+            limits: Some(amounts(None, "128Mi")),
+            claims: None,
+        };
+        Container {
+            command: Some(vec!["/rivven-backup".into()]),
+            args: Some(arguments),
+            ports: Some(vec![container::port("progress", names::PROGRESS_PORT)]),
+            resources: Some(self.resources.cloned().unwrap_or(default)),
+            termination_message_path: Some(RESULT.into()),
+            ..container::restricted(names::CONTAINER, self.image)
         }
-        if self.archive.claim_name.is_some() {
-            container["volumeMounts"] = json!([{ "name": "archives", "mountPath": ARCHIVES }]);
-        }
-        container
     }
+}
+
+/// Returns the spec of a Job that runs this pod.
+pub(crate) fn job_spec(pod: &Template) -> Value {
+    json!({
+        "backoffLimit": RETRIES,
+        "podFailurePolicy": { "rules": [
+            // A drain does not count as a failure.
+            { "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] },
+            { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": NEEDS_PERSON } },
+        ] },
+        "template": pod,
+    })
 }
 
 /// Returns the archive's location inside the pod. A `file://` path is relative to the mount.
@@ -139,11 +134,8 @@ pub(crate) fn topics(choice: &TopicChoice) -> [(&'static str, Option<String>); 2
 }
 
 /// Sets a variable. Unlike an unknown flag, it does not keep an older image from running.
-pub(crate) fn set_env(pod: &mut Value, name: &str, value: &str) {
-    push(
-        &mut pod["containers"][0]["env"],
-        json!({ "name": name, "value": value.replace('$', "$$") }),
-    );
+pub(crate) fn set_env(pod: &mut Template, name: &str, value: &str) {
+    pod.add_env(name, &value.replace('$', "$$"));
 }
 
 /// Identifies the location of an archive.
@@ -160,28 +152,16 @@ pub(crate) fn claim_label(archive: &Destination) -> Option<String> {
 }
 
 /// Prefers the node of a follower that uses the same claim, because most volumes attach to one node only.
-pub(crate) fn run_beside_follower(pod: &mut Value, archive: &Destination) {
-    if let Some(term) = beside_follower(archive) {
-        push(
-            &mut pod["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"],
-            json!({ "weight": 100, "podAffinityTerm": term }),
-        );
+pub(crate) fn run_beside_follower(pod: &mut Template, archive: &Destination) {
+    if let Some(claim) = claim_label(archive) {
+        pod.prefer_node_of([(names::ARCHIVE_CLAIM.into(), claim)].into());
     }
 }
 
 /// Requires that node. On another one the pod would wait for the volume without end, and hold back
 /// all later backups.
-pub(crate) fn require_follower_node(pod: &mut Value, archive: &Destination) {
-    if let Some(term) = beside_follower(archive) {
-        let terms =
-            &mut pod["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-        push(terms, term);
+pub(crate) fn require_follower_node(pod: &mut Template, archive: &Destination) {
+    if let Some(claim) = claim_label(archive) {
+        pod.require_node_of([(names::ARCHIVE_CLAIM.into(), claim)].into());
     }
-}
-
-fn beside_follower(archive: &Destination) -> Option<Value> {
-    let claim = claim_label(archive)?;
-    Some(
-        json!({ "labelSelector": { "matchLabels": { names::ARCHIVE_CLAIM: claim } }, "topologyKey": "kubernetes.io/hostname" }),
-    )
 }

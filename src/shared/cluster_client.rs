@@ -1,5 +1,6 @@
 //! What the pods of backups and restores take from their cluster: scheduling, TLS and a login.
 
+use k8s_openapi::api::core::v1::Affinity;
 use serde_json::{Value, json};
 
 use super::accepted_spec::accepted_spec;
@@ -10,8 +11,8 @@ use super::certificate::served_tls;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::metadata;
-use crate::k8s::pod_spec;
+use crate::k8s::pod_spec::{Template, non_empty};
+use crate::k8s::{metadata, volume};
 use crate::names;
 use crate::observer::Observer;
 
@@ -24,7 +25,7 @@ pub(crate) fn add_to_pod(
     login: &str,
     own: &Scheduling,
     archive: &Destination,
-    pod: &mut Value,
+    pod: &mut Template,
 ) {
     let found = observer.caches.clusters.get(namespace, name);
     let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
@@ -35,37 +36,18 @@ pub(crate) fn add_to_pod(
     let spec = accepted.as_ref().unwrap_or(&cluster.spec);
 
     // The brokers' rules about other pods would keep this one away from their nodes.
-    let nodes = spec
-        .affinity
-        .as_ref()
-        .and_then(|affinity| affinity.node_affinity.as_ref());
-    let affinity = own
-        .affinity
-        .as_ref()
-        .map(|own| json!(own))
-        .or(nodes.map(|nodes| json!({ "nodeAffinity": nodes })));
+    let nodes = Affinity {
+        node_affinity: spec.affinity.clone().and_then(|it| it.node_affinity),
+        ..Default::default()
+    };
     let priority = own
         .priority_class_name
         .as_ref()
         .or(spec.priority_class_name.as_ref());
-    pod_spec::set_non_empty(
-        pod,
-        [
-            ("affinity", json!(affinity)),
-            (
-                "nodeSelector",
-                json!(own.node_selector.as_ref().unwrap_or(&spec.node_selector)),
-            ),
-            (
-                "tolerations",
-                json!(own.tolerations.as_ref().unwrap_or(&spec.tolerations)),
-            ),
-            (
-                "priorityClassName",
-                json!(priority.filter(|class| !class.is_empty())),
-            ),
-        ],
-    );
+    pod.spec.affinity = non_empty(own.affinity.as_ref().unwrap_or(&nodes));
+    pod.spec.node_selector = non_empty(own.node_selector.as_ref().unwrap_or(&spec.node_selector));
+    pod.spec.tolerations = non_empty(own.tolerations.as_ref().unwrap_or(&spec.tolerations));
+    pod.spec.priority_class_name = priority.and_then(non_empty);
     run_beside_follower(pod, archive);
 
     set_env(pod, "RIVVEN_BACKUP_CLUSTER_UID", key.uid);
@@ -75,8 +57,8 @@ pub(crate) fn add_to_pod(
         &format!("{namespace}/{name}"),
     );
     if needs_login(&observer.caches, key) {
-        let volume = pod_spec::login_volume(&names::access_secret(name), &password_key(login));
-        pod_spec::add_login(pod, login, volume);
+        let volume = volume::login(&names::access_secret(name), &password_key(login));
+        pod.add_login(login, volume);
     }
     let tls = served_tls(&observer.caches, key, &spec.tls);
     if !tls.enabled {
@@ -86,10 +68,9 @@ pub(crate) fn add_to_pod(
     let secret = tls
         .cert_secret_name
         .filter(|_| tls.client_ca_secret_name.is_some());
-    pod_spec::mount(
-        pod,
+    pod.mount(
         TLS_DIR,
-        pod_spec::client_tls_volume(&names::config_map(name), secret.as_deref()),
+        volume::client_tls(&names::config_map(name), secret.as_deref()),
     );
     set_env(pod, "RIVVEN_TLS_CA", &format!("{TLS_DIR}/ca.crt"));
     set_env(
@@ -104,11 +85,9 @@ pub(crate) fn add_to_pod(
 }
 
 /// Has an unfinished Job replaced when logins are turned on or off, because its pods would never connect.
-pub(crate) fn replace_with_login(job: &mut Value) {
-    let volumes = job["spec"]["template"]["spec"]
-        .get("volumes")
-        .and_then(Value::as_array);
-    if volumes.is_some_and(|all| all.iter().any(|it| it["name"] == "login")) {
+pub(crate) fn replace_with_login(job: &mut Value, pod: &Template) {
+    let mut volumes = pod.spec.volumes.iter().flatten();
+    if volumes.any(|it| it.name == volume::LOGIN) {
         let source = &mut job["metadata"]["annotations"][names::SOURCE];
         *source = json!(metadata::hash(&[source.to_string().as_bytes(), b"login"]));
     }

@@ -6,60 +6,52 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::core::v1::{Affinity, Container, EnvVar, PodSpec, ResourceRequirements};
 use kube::ResourceExt;
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::cluster::image_check::ImageCheck;
 use serde_json::{Value, json};
 
+use crate::k8s::container::{amounts, request, total};
 use crate::k8s::dry_run;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
 use crate::k8s::jobs::{compare_job, is_complete, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod;
-use crate::k8s::pod_spec::total;
+use crate::k8s::pod_spec::{Template, non_empty};
 use crate::names;
 use crate::observer::Observer;
 
-/// The fields of a pod that the Job's pod gets as they are.
-const COPIED: [&str; 7] = [
-    "automountServiceAccountToken",
-    "enableServiceLinks",
-    "imagePullSecrets",
-    "nodeSelector",
-    "securityContext",
-    "serviceAccountName",
-    "tolerations",
-];
 /// The least that a container of the Job requests, in millicores and in MiB.
 const LEAST: [i128; 2] = [100, 64];
 
-/// The spec of a running pod and of its successor.
+/// A running pod and its successor.
 pub(crate) struct Change<'a> {
-    pub before: &'a Value,
-    pub after: &'a Value,
+    pub before: &'a Template,
+    pub after: &'a Template,
 }
 
 impl Change<'_> {
     /// Returns true if only a scheduler or a kubelet can judge the change.
     pub(crate) fn needs_job(&self) -> bool {
-        let tried = |pod: &Value| {
-            let containers: Vec<Value> = essential(pod).map(trial_of).collect();
-            let placement = copy(pod, &["imagePullSecrets", "nodeSelector", "tolerations"]);
-            json!([containers, placement, pod["affinity"]["nodeAffinity"]])
+        let tried = |pod: &Template| PodSpec {
+            containers: essential(pod).map(trial_of).collect(),
+            ..placement(&pod.spec)
         };
         tried(self.before) != tried(self.after) || self.increase().iter().any(|more| *more > 0)
     }
 
     /// Returns the additional requests, in millicores and in MiB.
     fn increase(&self) -> [i128; 2] {
-        let mut after = self.after.clone();
         // The little that a new trimmer requests is not worth a Job.
-        if !containers(self.before).any(is_trimmer) {
-            after["containers"] = essential(self.after).cloned().collect();
-        }
+        let had_trimmer = self.before.containers().any(is_trimmer);
         let more = |resource, unit: i128| {
-            (total(&after, "requests", resource) - total(self.before, "requests", resource)) / unit
+            let [before, after] = [self.before, self.after].map(|pod| {
+                let counted = pod.containers().filter(|it| had_trimmer || !is_trimmer(it));
+                total(counted.filter_map(|it| request(it, resource)))
+            });
+            (after - before) / unit
         };
         [more("cpu", 1_000_000), more("memory", 1_000_000_000 << 20)]
     }
@@ -73,74 +65,85 @@ impl Change<'_> {
         labels: &BTreeMap<String, String>,
         beside: &BTreeMap<String, String>,
     ) -> Value {
-        let amounts = [self.increase(), LEAST].into_iter();
-        let containers = essential(self.after).zip(amounts).map(|(container, [cpu, memory])| {
-            let amounts = json!({ "cpu": format!("{}m", cpu.max(LEAST[0])), "memory": format!("{}Mi", memory.max(LEAST[1])) });
-            let mut trial = trial_of(container);
-            trial["args"] = json!(["--version"]);
-            trial["resources"] = json!({ "requests": amounts, "limits": amounts });
-            trial
-        });
-        let mut pod = copy(self.after, &COPIED);
-        pod["containers"] = containers.collect();
-        pod["restartPolicy"] = json!("Never");
-        pod["terminationGracePeriodSeconds"] = json!(1);
-        pod["affinity"] = copy(&self.after["affinity"], &["nodeAffinity"]);
-        let term = json!({ "labelSelector": { "matchLabels": beside }, "topologyKey": "kubernetes.io/hostname" });
-        pod["affinity"]["podAffinity"] = json!({ "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "podAffinityTerm": term }] });
+        let after = self.after;
+        let sidecars = essential(after).skip(1);
+        let mut pod = Template::new(
+            metadata::of_job_pods(owner.inherited, labels),
+            print_version(&after.main, self.increase()),
+            PodSpec {
+                containers: sidecars.map(|it| print_version(it, LEAST)).collect(),
+                restart_policy: Some("Never".into()),
+                termination_grace_period_seconds: Some(1),
+                security_context: after.spec.security_context.clone(),
+                service_account_name: after.spec.service_account_name.clone(),
+                ..placement(&after.spec)
+            },
+        );
+        pod.prefer_node_of(beside.clone());
 
-        let template =
-            json!({ "metadata": metadata::of_job_pods(owner.inherited, labels), "spec": pod });
         let mut metadata = metadata::of(owner, name, labels);
-        metadata["annotations"][names::SOURCE] =
-            json!(metadata::hash(&[template.to_string().as_bytes()]));
-        json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": template } })
+        metadata["annotations"][names::SOURCE] = json!(pod.hash());
+        json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
     }
 }
 
-fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
-    pod["containers"].as_array().into_iter().flatten()
-}
-
-fn is_trimmer(container: &Value) -> bool {
-    container["name"] == names::TRIMMER_CONTAINER
+fn is_trimmer(container: &Container) -> bool {
+    container.name == names::TRIMMER_CONTAINER
 }
 
 /// Returns the containers without which the pod does not serve.
-fn essential(pod: &Value) -> impl Iterator<Item = &Value> {
-    containers(pod).filter(|container| !is_trimmer(container))
+fn essential(pod: &Template) -> impl Iterator<Item = &Container> {
+    pod.containers().filter(|container| !is_trimmer(container))
+}
+
+/// Returns the fields that decide which nodes can run a pod and pull its images.
+fn placement(pod: &PodSpec) -> PodSpec {
+    PodSpec {
+        image_pull_secrets: pod.image_pull_secrets.clone(),
+        node_selector: pod.node_selector.clone(),
+        tolerations: pod.tolerations.clone(),
+        affinity: Some(Affinity {
+            node_affinity: pod.affinity.clone().and_then(|it| it.node_affinity),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
 }
 
 /// Returns what can keep a container from starting. That includes the user's variables from Secrets
 /// and `ConfigMaps`, and not the operator's.
-fn trial_of(container: &Value) -> Value {
-    let fields = [
-        "name",
-        "image",
-        "imagePullPolicy",
-        "command",
-        "securityContext",
-        "terminationMessagePolicy",
-    ];
-    let mut trial = copy(container, &fields);
-    let refers = |variable: &&Value| {
-        let from = &variable["valueFrom"];
-        variable["name"] != "RIVVEN_CLUSTER_AUTH_TOKEN"
-            && (from["secretKeyRef"].is_object() || from["configMapKeyRef"].is_object())
+fn trial_of(container: &Container) -> Container {
+    let refers = |variable: &&EnvVar| {
+        let from = variable.value_from.as_ref();
+        variable.name != "RIVVEN_CLUSTER_AUTH_TOKEN"
+            && from.is_some_and(|it| it.secret_key_ref.is_some() || it.config_map_key_ref.is_some())
     };
-    let variables = container["env"].as_array().into_iter().flatten();
-    let variables: Vec<&Value> = variables.filter(refers).collect();
-    if !variables.is_empty() {
-        trial["env"] = json!(variables);
+    let variables = container.env.iter().flatten().filter(refers);
+    Container {
+        name: container.name.clone(),
+        image: container.image.clone(),
+        image_pull_policy: container.image_pull_policy.clone(),
+        command: container.command.clone(),
+        env: non_empty(&variables.cloned().collect()),
+        security_context: container.security_context.clone(),
+        termination_message_policy: container.termination_message_policy.clone(),
+        ..Default::default()
     }
-    trial
 }
 
-fn copy(from: &Value, fields: &[&str]) -> Value {
-    fields
-        .iter()
-        .filter_map(|field| Some((*field, from.get(field)?.clone())))
-        .collect()
+/// Returns the Job's counterpart of a container, with these millicores and MiB.
+fn print_version(container: &Container, [cpu, memory]: [i128; 2]) -> Container {
+    let (cpu, memory) = (cpu.max(LEAST[0]), memory.max(LEAST[1]));
+    let amounts = amounts(Some(&format!("{cpu}m")), &format!("{memory}Mi"));
+    Container {
+        args: Some(vec!["--version".into()]),
+        resources: Some(ResourceRequirements {
+            requests: Some(amounts.clone()),
+            limits: Some(amounts),
+            claims: None,
+        }),
+        ..trial_of(container)
+    }
 }
 
 /// Returns the top-level fields in which two specs differ.

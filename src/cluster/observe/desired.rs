@@ -74,19 +74,20 @@ pub(super) fn render_desired(
     let revision = kept.as_ref().unwrap_or(in_force);
     let input = revision.input(&input);
 
-    let mut objects = render::cluster_of(revision.generation, &input);
+    let carry_over = carry_over(stored, chosen.storage_bytes);
+    let mut pod = revision.pod(&input);
+    if carry_over.is_none()
+        && let Some(at) = restarted_by_kubectl(&observer.caches, stored, reported)
+    {
+        pod.annotate(RESTARTED, &at);
+    }
+    let mut objects = render::cluster_with(&pod, &input);
     objects.retain(|object, _| observer.settings.allowed.has(*object));
     if revision.trimmer_image.is_some() {
         render::trimmer::publish_unready_pod(&mut objects);
     }
-    let carry_over = carry_over(stored, chosen.storage_bytes);
     if let Some(set) = objects.get_mut(&Object::StatefulSet) {
         adjust(set, revision, stored, reported, chosen.storage_bytes);
-        if carry_over.is_none()
-            && let Some(at) = restarted_by_kubectl(&observer.caches, stored, reported)
-        {
-            set["spec"]["template"]["metadata"]["annotations"][RESTARTED] = json!(at);
-        }
     }
     let resizable = record_history(
         observer,
@@ -241,7 +242,6 @@ fn adjust(
     reported: &Reported,
     storage_bytes: u64,
 ) {
-    revision.add_sidecars(revision.generation, &mut set["spec"]["template"]);
     // A recreated StatefulSet must adopt all running brokers.
     let running = reported
         .brokers

@@ -13,6 +13,7 @@ use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render::{self, Generation};
 use crate::k8s::compare;
+use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::shared::accepted_spec::is_within_limits;
 
@@ -121,14 +122,14 @@ impl Revision {
     }
 
     /// Renders the pod template.
-    pub(super) fn pod(&self, input: &render::Input<'_>) -> Value {
+    pub(super) fn pod(&self, input: &render::Input<'_>) -> Template {
         self.at(self.generation, input)
     }
 
     /// Returns the hash of the pod template without the images of its sidecars, which an upgrade of
     /// the operator changes.
     pub(super) fn template(&self, input: &render::Input<'_>) -> String {
-        compare::hash(&self.with_sidecar_image("").pod(input))
+        compare::hash(&json!(self.with_sidecar_image("").pod(input)))
     }
 
     /// Returns this revision with this image for each sidecar that it needs.
@@ -171,20 +172,17 @@ impl Revision {
     }
 
     /// Renders the pod template at the given generation.
-    fn at(&self, generation: Generation, input: &render::Input<'_>) -> Value {
-        let mut template = render::template(generation, &self.input(input));
-        self.add_sidecars(generation, &mut template);
-        template
-    }
-
-    /// Completes a rendered pod template with the images of this revision.
-    pub(super) fn add_sidecars(&self, generation: Generation, template: &mut Value) {
-        render::proxy::set_image(template, self.proxy_image.as_deref());
+    fn at(&self, generation: Generation, input: &render::Input<'_>) -> Template {
+        let mut pod = render::broker(generation, &self.input(input));
+        if let Some(image) = &self.proxy_image {
+            render::proxy::set_image(&mut pod, image);
+        }
         if let Some(image) = &self.trimmer_image
             && generation >= Generation::TRIMMED
         {
-            render::trimmer::add(template, &self.spec, image);
+            render::trimmer::add(&mut pod, &self.spec, image);
         }
+        pod
     }
 
     /// Returns true if a newer operator rendered the pods before a downgrade. They stay unchanged.
@@ -330,17 +328,19 @@ impl History {
         } else {
             kept(accepted.generation).at(accepted.generation, input)
         };
-        if let (Some(pod_annotations), Some(annotations)) = (
-            &self.pod_annotations,
-            before["metadata"]["annotations"].as_object_mut(),
-        ) {
-            let recorded = render::NOTES
-                .iter()
-                .filter_map(|key| Some(((*key).to_owned(), pod_annotations.get(key)?.clone())));
+        if let (Some(pod_annotations), Some(annotations)) =
+            (&self.pod_annotations, &mut before.metadata.annotations)
+        {
+            let recorded = render::NOTES.iter().filter_map(|key| {
+                Some((
+                    (*key).to_owned(),
+                    pod_annotations.get(key)?.as_str()?.to_owned(),
+                ))
+            });
             annotations.retain(|key, _| !render::NOTES.contains(&key.as_str()));
             annotations.extend(recorded);
         }
-        match without_sizes(&after) == without_sizes(&before) {
+        match after == before || without_sizes(&json!(after)) == without_sizes(&json!(before)) {
             // Without a live template, a newer operator's generation cannot be kept.
             true if self.pod_annotations.is_none() => {
                 kept(accepted.generation.min(Generation::NEWEST))

@@ -17,6 +17,7 @@ use crate::cluster::render;
 use crate::k8s::dry_run;
 use crate::k8s::explain::is_pod_overdue;
 use crate::k8s::jobs::compare_job;
+use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::pod_check::{self, Change};
@@ -123,7 +124,7 @@ pub(super) async fn observe(
         check.dry_run = DryRun::Passed;
     }
     if check.dry_run == DryRun::Passed && !observer.reader.plan_only {
-        checked.desired = job(&input, &before["spec"], after["spec"].take(), &check);
+        checked.desired = job(&input, &before, after, &check);
     }
     let progress = pod_check::progress(observer, key, &mut checked.desired, checked.live.as_ref());
     if let Some((job, container)) = progress.await {
@@ -138,7 +139,7 @@ async fn admit(
     observer: &Observer,
     stored: &Stored<'_>,
     input: &render::Input<'_>,
-    template: &Value,
+    template: &Template,
 ) -> DryRun {
     // The StatefulSet is absent while it is replaced.
     let rendered = || render::cluster(input).remove(&Object::StatefulSet);
@@ -147,7 +148,7 @@ async fn admit(
         .cloned()
         .or_else(rendered)
         .unwrap_or_default();
-    let (key, pod) = (stored.key, dry_run::pod_of(&set, template));
+    let (key, pod) = (stored.key, dry_run::pod_of(&set, &json!(template)));
     let running = names::pod(key.name, 0);
     dry_run::admit(&observer.reader, key.namespace, &pod, Some(&running)).await
 }
@@ -155,13 +156,13 @@ async fn admit(
 /// Returns the Job, if the change needs one.
 fn job(
     input: &render::Input<'_>,
-    before: &Value,
-    mut after: Value,
+    before: &Template,
+    mut after: Template,
     check: &PodCheck,
 ) -> Option<Value> {
     if check.new_image.is_none() {
         // It has run before, or its check is skipped.
-        after["containers"][0]["image"] = before["containers"][0]["image"].clone();
+        after.main.image.clone_from(&before.main.image);
     }
     let change = Change {
         before,

@@ -23,11 +23,9 @@ use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
 use crate::k8s::pod;
-use crate::k8s::pod_spec::push;
 use crate::k8s::redact::sanitize;
 use crate::names;
-use crate::observer::{Observer, Settings};
-use crate::shared::archive_job::set_env;
+use crate::observer::Observer;
 use crate::shared::last_backup::sanitized;
 
 /// The termination message that `rivven-backup restore --result` writes.
@@ -135,15 +133,16 @@ pub(super) async fn observe_restore_job(
         ..*input
     };
     let is_writing = matches!(restore, fsm::Restore::Writing { .. });
-    let mut job = from
-        .zip(claim.as_ref().filter(|_| is_writing))
-        .map(|(from, claim)| restore_job(&observer.settings, &input, from, set, claim));
+    let image = observer
+        .settings
+        .backup_image
+        .as_deref()
+        .unwrap_or_default();
+    let job = from.zip(claim.filter(|_| is_writing)).map(|(from, claim)| {
+        let uid = claim.uid().unwrap_or_default();
+        render::restore::job_at(stored.rebuild, &input, from, set, &uid, image)
+    });
     let mut volume = hash.map(|hash| render::restore::volume(&input, set, &hash));
-    if let (Stage::Rebuilding { .. }, Some(job)) = (stored.rebuild, &mut job) {
-        let pod = &mut job["spec"]["template"]["spec"];
-        push(&mut pod["containers"][0]["args"], json!("--rebuild"));
-        set_env(pod, "RIVVEN_BACKUP_CLUSTER_UID", key.uid);
-    }
     if let Some(volume) = volume
         .as_mut()
         .filter(|_| bytes(&input.spec.storage.size) < Some(chosen.storage_bytes))
@@ -176,20 +175,6 @@ pub(super) async fn observe_restore_job(
             live,
         },
     ))
-}
-
-fn restore_job(
-    settings: &Settings,
-    input: &render::Input<'_>,
-    from: &RestoreFrom,
-    set: &Value,
-    claim: &PersistentVolumeClaim,
-) -> Value {
-    let (uid, image) = (
-        claim.uid().unwrap_or_default(),
-        settings.backup_image.as_deref(),
-    );
-    render::restore::job(input, from, set, &uid, image.unwrap_or_default())
 }
 
 fn restore_progress(

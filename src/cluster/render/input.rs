@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::EnvVar;
 use rivven_fsm::cluster::Capabilities;
-use serde_json::{Value, json};
 
 use crate::api::RivvenClusterSpec;
 use crate::api::cluster::IpFamilyPolicy;
+use crate::k8s::container::env_from_secret;
 use crate::k8s::metadata::Owner;
 use crate::names;
 
@@ -66,9 +67,9 @@ impl Input<'_> {
         }
     }
 
-    pub(super) fn token_variable(&self) -> Value {
-        let key = json!({ "name": names::auth_secret(self.name), "key": names::TOKEN_KEY });
-        json!({ "name": "RIVVEN_CLUSTER_AUTH_TOKEN", "valueFrom": { "secretKeyRef": key } })
+    pub(super) fn token_variable(&self) -> EnvVar {
+        let secret = names::auth_secret(self.name);
+        env_from_secret("RIVVEN_CLUSTER_AUTH_TOKEN", &secret, names::TOKEN_KEY)
     }
 
     pub(crate) fn owner(&self) -> Owner<'_> {

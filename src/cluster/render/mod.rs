@@ -10,5 +10,7 @@ pub(crate) mod trimmer;
 
 pub use generation::Generation;
 pub use input::{Input, Material};
+pub(crate) use objects::cluster_with;
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
+pub(crate) use pod::broker;
 pub use pod::{NOTES, template};

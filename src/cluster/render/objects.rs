@@ -10,7 +10,8 @@ use super::input::Input;
 use super::pod;
 use crate::api::{ExternalAccessSpec, IngressSpec};
 use crate::k8s::metadata::{self, annotate};
-use crate::k8s::pod_spec;
+use crate::k8s::network;
+use crate::k8s::pod_spec::Template;
 use crate::names;
 
 /// The source addresses of kubelet probes in an Istio ambient mesh.
@@ -26,6 +27,11 @@ pub fn cluster(input: &Input<'_>) -> BTreeMap<Object, Value> {
 
 /// Renders every object of a cluster at the given pod generation.
 pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object, Value> {
+    cluster_with(&pod::broker(generation, input), input)
+}
+
+/// Renders every object of a cluster whose brokers have this pod.
+pub(crate) fn cluster_with(pod: &Template, input: &Input<'_>) -> BTreeMap<Object, Value> {
     let mut objects = BTreeMap::from([
         (Object::AuthSecret, auth_secret(input)),
         (Object::ConfigMap, config_map(input)),
@@ -33,7 +39,7 @@ pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object,
         (Object::ClientService, client_service(input)),
         (Object::PodDisruptionBudget, disruption_budget(input)),
         (Object::NetworkPolicy, network_policy(input)),
-        (Object::StatefulSet, stateful_set(generation, input)),
+        (Object::StatefulSet, stateful_set(pod, input)),
     ]);
     objects.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
     if let Some(access) = &input.spec.external_access {
@@ -210,7 +216,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
         endpoint["tlsConfig"] = json!({ "ca": { "configMap": authorities }, "serverName": host });
     }
     let metadata = metadata(input, &names::service_monitor(input.name));
-    pod_spec::service_monitor(
+    network::service_monitor(
         metadata,
         &metrics.service_monitor_labels,
         &names::selector(input.name),
@@ -292,7 +298,7 @@ fn disruption_budget(input: &Input<'_>) -> Value {
 fn network_policy(input: &Input<'_>) -> Value {
     let tcp = |port: u16| json!({ "protocol": "TCP", "port": port });
     let brokers = json!({ "podSelector": { "matchLabels": names::selector(input.name) } });
-    let operator = pod_spec::operator_peer(None);
+    let operator = network::operator_peer(None);
     let policy = &input.spec.network_policy;
     let namespace =
         |name: &str| json!({ "namespaceSelector": { "matchLabels": { names::NAMESPACE: name } } });
@@ -330,7 +336,7 @@ fn network_policy(input: &Input<'_>) -> Value {
     }
     let mut pods = json!({ "matchLabels": names::selector(input.name) });
     if !policy.enabled && input.closed {
-        pods = pod_spec::no_pod(&names::selector(input.name));
+        pods = network::no_pod(&names::selector(input.name));
     } else if !policy.enabled {
         rules = vec![json!({})];
     }
@@ -374,7 +380,7 @@ fn is_operator(peer: &Value) -> bool {
     peer["podSelector"]["matchLabels"][names::OPERATOR.0] == names::OPERATOR.1
 }
 
-fn stateful_set(generation: Generation, input: &Input<'_>) -> Value {
+fn stateful_set(pod: &Template, input: &Input<'_>) -> Value {
     let mut metadata = metadata(input, &names::stateful_set(input.name));
     metadata["labels"][names::CLUSTER_UID] = json!(input.uid);
     let inherited = &input.spec.inherited_metadata;
@@ -399,7 +405,7 @@ fn stateful_set(generation: Generation, input: &Input<'_>) -> Value {
             "podManagementPolicy": "Parallel",
             "updateStrategy": { "type": "OnDelete" },
             "selector": { "matchLabels": names::selector(input.name) },
-            "template": pod::template(generation, input),
+            "template": pod,
             "volumeClaimTemplates": [{
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",

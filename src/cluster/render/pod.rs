@@ -1,14 +1,23 @@
 //! The pod of a broker.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, EnvVar, PodAntiAffinity, PodSpec, Probe, TCPSocketAction,
+    TopologySpreadConstraint, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::{Value, json};
 
 use super::generation::Generation;
 use super::input::Input;
 use super::proxy;
 use crate::api::AuthMechanism;
 use crate::api::common::reference;
-use crate::k8s::metadata;
-use crate::k8s::pod_spec::{self, mount, push};
+use crate::k8s::container::{self, Timing, port};
+use crate::k8s::pod_spec::{self, HOSTNAME_LABEL, Template, non_empty, push};
+use crate::k8s::{metadata, volume};
 use crate::names;
 
 /// The mount path of the data volume, which is the image's data directory.
@@ -27,95 +36,90 @@ pub const NOTES: [&str; 4] = [
     names::RULES,
     names::USERS,
 ];
-const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Renders the pod template. Any change is a new revision, so it holds only user-controlled values.
 pub fn template(generation: Generation, input: &Input<'_>) -> Value {
+    json!(broker(generation, input))
+}
+
+/// Builds the pod of [`template`].
+pub(crate) fn broker(generation: Generation, input: &Input<'_>) -> Template {
     let spec = input.spec;
-    let inherited = &spec.inherited_metadata;
-    let mut labels = metadata::of_pods(&inherited.labels, &spec.pod_labels);
-    labels.extend(names::labels(input.name));
-    let mut security_context = pod_spec::security_context(&spec.security_context);
-    security_context["fsGroupChangePolicy"] = json!("OnRootMismatch");
-    let mut pod = json!({
-        "automountServiceAccountToken": false,
-        // The broker would read the variables of a Service named rivven as its own configuration.
-        "enableServiceLinks": false,
-        "terminationGracePeriodSeconds": spec.termination_grace_period_seconds,
-        "securityContext": security_context,
-        "containers": [container(input)],
-        "volumes": [{ "name": "config", "configMap": { "name": names::config_map(input.name) } }],
-    });
-    let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
+    let mut pod = Template::new(
+        pod_metadata(input),
+        main_container(input),
+        PodSpec {
+            termination_grace_period_seconds: Some(spec.termination_grace_period_seconds),
+            security_context: Some(pod_spec::storage_security_context(&spec.security_context)),
+            image_pull_secrets: non_empty(&spec.image_pull_secrets),
+            tolerations: non_empty(&spec.tolerations),
+            node_selector: non_empty(&spec.node_selector),
+            priority_class_name: spec.priority_class_name.clone(),
+            service_account_name: spec.service_account_name.clone(),
+            topology_spread_constraints: non_empty(&spread(generation, input)),
+            affinity: Some(affinity(generation, input)),
+            ..Default::default()
+        },
+    );
+    let config = names::config_map(input.name);
+    pod.mount(CONFIG_DIR, volume::config_map("config", &config, None));
     if input.has_proxy() {
         proxy::add(&mut pod, generation, input);
-        annotations.extend(proxy::annotations(input));
     } else if let Some(secret) = spec.tls.secret(input.name) {
-        let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": pod_spec::items(&["tls.crt", "tls.key"]) });
-        mount(&mut pod, TLS_DIR, json!({ "name": "tls", "secret": only }));
+        let only = volume::items(&["tls.crt", "tls.key"]);
+        pod.mount(TLS_DIR, volume::private_secret("tls", &secret, Some(only)));
     }
-    let optional = [
-        ("imagePullSecrets", json!(spec.image_pull_secrets)),
-        ("tolerations", json!(spec.tolerations)),
-        ("nodeSelector", json!(spec.node_selector)),
-        ("priorityClassName", json!(spec.priority_class_name)),
-        ("serviceAccountName", json!(spec.service_account_name)),
-    ];
-    pod_spec::set_non_empty(&mut pod, optional);
-    if let Some(spread) = spread(generation, input) {
-        pod["topologySpreadConstraints"] = spread;
+    if let Some(value) = input.restarted_at {
+        pod.annotate(names::RESTARTED_AT, value);
     }
-    pod["affinity"] = affinity(generation, input);
-    annotations.extend(
-        input
-            .restarted_at
-            .map(|value| (names::RESTARTED_AT.to_owned(), value.to_owned())),
-    );
-    let certificate = input.certificate.filter(|_| input.broker_serves_tls());
-    annotations.extend(
-        certificate
-            .map(|certificate| (names::CERTIFICATE_HASH.to_owned(), certificate.hash.clone())),
-    );
-    let by_broker = !input.proxy_checks_logins();
-    if let Some(rules) = spec.rules().filter(|_| by_broker) {
-        mount(
-            &mut pod,
-            RULES_DIR,
-            json!({ "name": "rbac", "configMap": { "name": rules } }),
-        );
-        annotations.extend(
-            input
-                .rules
-                .get(rules)
-                .map(|hash| (names::RULES.to_owned(), hash.clone())),
-        );
+    if let Some(certificate) = input.certificate.filter(|_| input.broker_serves_tls()) {
+        pod.annotate(names::CERTIFICATE_HASH, &certificate.hash);
     }
-    if let Some(secret) = spec.users().filter(|_| by_broker) {
-        // Mount only the users file, to keep the operator's login private.
-        let only = json!({ "secretName": secret, "defaultMode": 0o440, "items": [{ "key": names::USERS_KEY, "path": names::USERS_KEY }] });
-        mount(
-            &mut pod,
-            USERS_DIR,
-            json!({ "name": "users", "secret": only }),
-        );
-        let hash = input.rules.get(&names::users_file(secret));
-        annotations.extend(hash.map(|hash| (names::USERS.to_owned(), hash.clone())));
+    if !input.proxy_checks_logins() {
+        add_auth(&mut pod, generation, input);
     }
     if generation >= Generation::KILL_SAFE && !input.capabilities.crash_safe_records {
         skip_replay(&mut pod);
-        annotations.insert(names::REPLAYED.to_owned(), u64::MAX.to_string());
+    }
+    pod
+}
+
+fn pod_metadata(input: &Input<'_>) -> ObjectMeta {
+    let (spec, inherited) = (input.spec, &input.spec.inherited_metadata);
+    let mut labels = metadata::of_pods(&inherited.labels, &spec.pod_labels);
+    labels.extend(names::labels(input.name));
+    let annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
+    ObjectMeta {
+        labels: Some(labels),
+        annotations: Some(annotations),
+        ..Default::default()
+    }
+}
+
+/// Adds the rules and users of a broker that checks logins itself.
+fn add_auth(pod: &mut Template, generation: Generation, input: &Input<'_>) {
+    let spec = input.spec;
+    if let Some(rules) = spec.rules() {
+        pod.mount(RULES_DIR, volume::config_map("rbac", rules, None));
+        if let Some(hash) = input.rules.get(rules) {
+            pod.annotate(names::RULES, hash);
+        }
+    }
+    if let Some(secret) = spec.users() {
+        // Mount only the users file, to keep the operator's login private.
+        let only = Some(volume::items(&[names::USERS_KEY]));
+        pod.mount(USERS_DIR, volume::private_secret("users", secret, only));
+        if let Some(hash) = input.rules.get(&names::users_file(secret)) {
+            pod.annotate(names::USERS, hash);
+        }
     }
     // Brokers do not treat a certificate as a login (per the 0.0.22 source). TLS already rejects
     // clients without one, so no further login is required.
     let by_certificate = spec.auth.enabled && spec.auth.mechanism == Some(AuthMechanism::Mtls);
-    if generation >= Generation::APART && by_certificate && by_broker {
-        push(
-            &mut pod["containers"][0]["env"],
-            json!({ "name": "RIVVEN_NO_REQUIRE_AUTH", "value": "true" }),
-        );
+    if generation >= Generation::APART && by_certificate {
+        pod.add_env("RIVVEN_NO_REQUIRE_AUTH", "true");
     }
-    json!({ "metadata": { "labels": labels, "annotations": annotations }, "spec": pod })
 }
 
 /// Overrides the broker's checkpoint file to mark its whole write-ahead log as replayed, so that it
@@ -124,132 +128,111 @@ pub fn template(generation: Generation, input: &Input<'_>) -> Value {
 ///
 /// The directory has its own mount, so that the kubelet creates it with the volume's permissions.
 /// The container runtime would create it owned by root, and the broker could not write there.
-fn skip_replay(pod: &mut Value) {
-    let wal = format!("{DATA_DIR}/wal");
-    let item = json!({ "path": "lsn", "fieldRef": { "apiVersion": "v1", "fieldPath": format!("metadata.annotations['{}']", names::REPLAYED) } });
-    push(
-        &mut pod["volumes"],
-        json!({ "name": "replayed", "downwardAPI": { "items": [item] } }),
-    );
-    push(
-        &mut pod["containers"][0]["volumeMounts"],
-        json!({ "name": "data", "mountPath": wal, "subPath": "wal" }),
-    );
-    let file = format!("{wal}/.last_replayed_lsn");
-    push(
-        &mut pod["containers"][0]["volumeMounts"],
-        json!({ "name": "replayed", "mountPath": file, "subPath": "lsn", "readOnly": true }),
-    );
+fn skip_replay(pod: &mut Template) {
+    pod.annotate(names::REPLAYED, &u64::MAX.to_string());
+    let replayed = volume::annotation("replayed", names::REPLAYED, "lsn");
+    let directory = VolumeMount {
+        sub_path: Some("wal".into()),
+        ..volume::mount("data", &format!("{DATA_DIR}/wal"))
+    };
+    let checkpoint = VolumeMount {
+        sub_path: Some("lsn".into()),
+        ..volume::read_only("replayed", &format!("{DATA_DIR}/wal/.last_replayed_lsn"))
+    };
+    push(&mut pod.spec.volumes, replayed);
+    push(&mut pod.main.volume_mounts, directory);
+    push(&mut pod.main.volume_mounts, checkpoint);
 }
 
-fn spread(generation: Generation, input: &Input<'_>) -> Option<Value> {
+fn spread(generation: Generation, input: &Input<'_>) -> Vec<TopologySpreadConstraint> {
     let constraints = &input.spec.topology_spread_constraints;
-    let spread = || {
-        if generation < Generation::APART {
-            return json!(constraints);
-        }
-        pod_spec::spread(constraints, &names::selector(input.name))
-    };
-    (!constraints.is_empty()).then(spread)
+    if generation < Generation::APART {
+        return constraints.clone();
+    }
+    pod_spec::spread(constraints, &names::selector(input.name))
 }
 
 /// A spec that sets only node affinity or pod affinity keeps the default anti-affinity.
-fn affinity(generation: Generation, input: &Input<'_>) -> Value {
-    let Some(custom) = &input.spec.affinity else {
-        return anti_affinity(input);
-    };
-    let mut affinity = json!(custom);
-    if generation >= Generation::APART && custom.pod_anti_affinity.is_none() {
-        affinity["podAntiAffinity"] = anti_affinity(input)["podAntiAffinity"].take();
+fn affinity(generation: Generation, input: &Input<'_>) -> Affinity {
+    let mut affinity = input.spec.affinity.clone().unwrap_or_default();
+    if input.spec.affinity.is_none() || generation >= Generation::APART {
+        affinity
+            .pod_anti_affinity
+            .get_or_insert_with(|| anti_affinity(input));
     }
     affinity
 }
 
 /// Prefers, but does not require, different hosts and zones for the brokers.
-fn anti_affinity(input: &Input<'_>) -> Value {
-    let term = |weight: u8, key: &str| {
-        json!({
-            "weight": weight,
-            "podAffinityTerm": { "labelSelector": { "matchLabels": names::selector(input.name) }, "topologyKey": key },
-        })
-    };
-    json!({ "podAntiAffinity": { "preferredDuringSchedulingIgnoredDuringExecution": [term(100, HOSTNAME_LABEL), term(50, ZONE_LABEL)] } })
+fn anti_affinity(input: &Input<'_>) -> PodAntiAffinity {
+    let term = |weight, key| pod_spec::weighted_term(weight, names::selector(input.name), key);
+    let terms = vec![term(100, HOSTNAME_LABEL), term(50, ZONE_LABEL)];
+    PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(terms),
+        ..Default::default()
+    }
 }
 
-fn container(input: &Input<'_>) -> Value {
+fn main_container(input: &Input<'_>) -> Container {
     let spec = input.spec;
-    let port =
-        |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mounts = vec![
-        json!({ "name": "data", "mountPath": DATA_DIR }),
-        json!({ "name": "config", "mountPath": CONFIG_DIR, "readOnly": true }),
+    let ports = vec![
+        port("client", names::CLIENT_PORT),
+        port("cluster", names::CLUSTER_PORT),
+        port("metrics", names::API_PORT),
     ];
-
-    let mut container = json!({
-        "name": names::CONTAINER,
-        "image": reference(&spec.image, &spec.version),
-        "env": environment(input),
-        "volumeMounts": mounts,
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": { "drop": ["ALL"] },
-        },
-        // Shows users the last log lines of a broker that fails.
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-    });
-    if !input.has_proxy() {
-        container["ports"] = json!([
-            port("client", names::CLIENT_PORT),
-            port("cluster", names::CLUSTER_PORT),
-            port("metrics", names::API_PORT)
-        ]);
-    }
+    let mut container = Container {
+        image_pull_policy: spec.image_pull_policy.map(container::pull_policy),
+        env: Some(environment(input)),
+        ports: (!input.has_proxy()).then_some(ports),
+        resources: spec.resources.clone(),
+        volume_mounts: Some(vec![volume::mount("data", DATA_DIR)]),
+        ..container::restricted(names::CONTAINER, &reference(&spec.image, &spec.version))
+    };
     probes(input, &mut container);
-    if let Some(policy) = spec.image_pull_policy {
-        container["imagePullPolicy"] = json!(policy);
-    }
-    if let Some(resources) = &spec.resources {
-        container["resources"] = json!(resources);
-    }
     container
 }
 
 /// The startup probe allows the documented 300 s. It gates the other probes, so it runs every
 /// second instead of every ten: a broker is in service one second after it serves, not eleven.
-fn probes(input: &Input<'_>, container: &mut Value) {
+fn probes(input: &Input<'_>, container: &mut Container) {
     // The kubelet can probe the HTTP API: it needs no client certificate (per the released source).
     let get = |path: &str| {
-        let mut get = json!({ "path": path, "port": "metrics" });
+        let mut get = container::http_get(path, "metrics");
         if input.has_proxy() {
             // The kubelet looks up port names in the probed container only.
-            get["port"] = json!(names::API_PORT);
+            get.port = IntOrString::Int(names::API_PORT.into());
         } else if input.spec.tls.enabled {
-            get["scheme"] = json!("HTTPS");
+            get.scheme = Some("HTTPS".into());
         }
         get
     };
     let split = input.capabilities.health_split;
     let path = |split_path: &'static str| if split { split_path } else { "/health" };
-    container["startupProbe"] = json!({ "httpGet": get(path("/health/startup")), "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 300 });
-    container["livenessProbe"] = json!({ "httpGet": get(path("/health/live")), "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 3 });
+    container.startup_probe = Some(Timing::every_second(300).http(get(path("/health/startup"))));
+    let liveness = container
+        .liveness_probe
+        .insert(Timing::LIVENESS.http(get(path("/health/live"))));
     if input.has_proxy() {
         // The proxy's readiness probe checks the broker's client port. The broker's probe passes
         // through the proxy, so a proxy that hangs must be restarted first.
-        container["livenessProbe"]["failureThreshold"] = json!(18);
+        liveness.failure_threshold = Some(18);
         return;
     }
     // The released broker stays "healthy" without a client port (observed on 0.0.22), so readiness
     // probes that port. A readiness endpoint is probed every second, because a rollout waits for
     // each broker to be ready, and a probe that comes just too early costs a whole period.
-    container["readinessProbe"] = if split {
-        json!({ "httpGet": get("/health/ready"), "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 15 })
+    container.readiness_probe = Some(if split {
+        Timing::every_second(15).http(get("/health/ready"))
     } else {
-        json!({ "tcpSocket": { "port": "client" }, "periodSeconds": 5, "timeoutSeconds": 5, "failureThreshold": 3 })
-    };
+        let port = IntOrString::String("client".into());
+        Probe {
+            tcp_socket: Some(TCPSocketAction { host: None, port }),
+            ..Timing::READINESS.probe()
+        }
+    });
 }
 
-fn environment(input: &Input<'_>) -> Value {
+fn environment(input: &Input<'_>) -> Vec<EnvVar> {
     let spec = input.spec;
     let config = &spec.config;
     let (host, client_port, api_port) = if input.has_proxy() {
@@ -262,13 +245,14 @@ fn environment(input: &Input<'_>) -> Value {
         (input.any_address(), names::CLIENT_PORT, names::API_PORT)
     };
     let bind = |port: u16| format!("{host}:{port}");
-    let mut variables: Vec<Value> = vec![
-        json!({ "name": "RIVVEN_NODE_ID", "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.name" } } }),
+    let mut variables = vec![
+        container::env_from_field("RIVVEN_NODE_ID", "metadata.name"),
         input.token_variable(),
     ];
-    let mut plain: Map<String, Value> = Map::new();
-    let mut set = |name: &str, value: String| {
-        plain.insert(name.to_owned(), Value::String(value));
+    // Sorted by name. Another order would be another revision.
+    let mut plain = BTreeMap::new();
+    let mut set = |name: &'static str, value: String| {
+        plain.insert(name, container::env(name, &value));
     };
     let clustering = input.capabilities.clustering;
     set(
@@ -341,11 +325,7 @@ fn environment(input: &Input<'_>) -> Value {
     if !spec.auth.enabled || input.proxy_checks_logins() {
         set("RIVVEN_NO_REQUIRE_AUTH", "true".to_owned());
     }
-    variables.extend(
-        plain
-            .into_iter()
-            .map(|(name, value)| json!({ "name": name, "value": value })),
-    );
-    variables.extend(spec.env.iter().map(|variable| json!(variable)));
-    Value::Array(variables)
+    variables.extend(plain.into_values());
+    variables.extend_from_slice(&spec.env);
+    variables
 }

@@ -1,11 +1,14 @@
 //! The container that terminates TLS and checks logins for a broker that cannot. It takes over the pod's
 //! ports, and the broker listens on loopback only.
 
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{Container, Probe, ResourceRequirements};
+use serde_json::json;
 
 use super::generation::Generation;
 use super::input::Input;
-use crate::k8s::pod_spec::{self, push};
+use crate::k8s::container::{self, Timing, amounts, has_cpu_limit, http_get, port};
+use crate::k8s::pod_spec::{Template, push};
+use crate::k8s::volume;
 use crate::names;
 
 /// The broker's own ports, on loopback.
@@ -20,71 +23,46 @@ const STATE_DIR: &str = "/run/rivven-proxy";
 
 /// Adds the proxy to a pod. The kubelet keeps the mounted Secrets up to date, so certificates are
 /// renewed even while the operator is down.
-pub(super) fn add(pod: &mut Value, generation: Generation, input: &Input<'_>) {
-    let (tls, mut container) = (
-        input.spec.tls.resolved(input.name),
-        container(generation, input),
-    );
+///
+/// The annotations tell clients what the running proxy asks of them.
+pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>) {
+    let tls = input.spec.tls.resolved(input.name);
+    let mut proxy = sidecar(&pod.main, input);
+    let args = proxy.args.insert(arguments(generation, input));
     let mut volumes = Vec::new();
     if tls.enabled {
-        let secret = json!({ "secretName": tls.cert_secret_name, "defaultMode": 0o440 });
-        volumes.push((CERTIFICATE_DIR, json!({ "name": "tls", "secret": secret })));
+        let secret = tls.cert_secret_name.as_deref().unwrap_or_default();
+        volumes.push((CERTIFICATE_DIR, volume::private_secret("tls", secret, None)));
+        pod.annotate(names::TLS_PROXY, &json!(tls).to_string());
     }
-    volumes.push((
-        STATE_DIR,
-        json!({ "name": "tls-state", "emptyDir": { "medium": "Memory" } }),
-    ));
+    volumes.push((STATE_DIR, volume::in_memory("tls-state")));
     if input.proxy_checks_logins() {
         // The Secret's other keys have passwords.
-        let items = pod_spec::items(&[names::ACCESS_KEY]);
-        let secret = json!({ "secretName": names::access_secret(input.name), "defaultMode": 0o440, "items": items });
-        volumes.push((ACCESS_DIR, json!({ "name": "access", "secret": secret })));
-        push(
-            &mut container["args"],
-            json!(format!("--access={ACCESS_DIR}/{}", names::ACCESS_KEY)),
-        );
-        push(&mut container["env"], input.token_variable());
+        let only = Some(volume::items(&[names::ACCESS_KEY]));
+        let secret = names::access_secret(input.name);
+        volumes.push((ACCESS_DIR, volume::private_secret("access", &secret, only)));
+        args.push(format!("--access={ACCESS_DIR}/{}", names::ACCESS_KEY));
+        push(&mut proxy.env, input.token_variable());
+        pod.annotate(names::LOGINS, "true");
     }
-    if let Some(name) = &tls.client_ca_secret_name {
+    if let Some(secret) = &tls.client_ca_secret_name {
         // The Secret of a CA often holds its private key too.
-        let secret = json!({ "secretName": name, "items": pod_spec::items(&["ca.crt"]) });
-        volumes.push((
-            CLIENT_CA_DIR,
-            json!({ "name": "client-ca", "secret": secret }),
-        ));
-        push(
-            &mut container["args"],
-            json!(format!("--client-ca={CLIENT_CA_DIR}/ca.crt")),
-        );
+        let only = Some(volume::items(&["ca.crt"]));
+        volumes.push((CLIENT_CA_DIR, volume::secret("client-ca", secret, only)));
+        args.push(format!("--client-ca={CLIENT_CA_DIR}/ca.crt"));
     }
     for (path, volume) in volumes {
-        push(
-            &mut container["volumeMounts"],
-            json!({ "name": volume["name"], "mountPath": path }),
-        );
-        push(&mut pod["volumes"], volume);
+        push(&mut proxy.volume_mounts, volume::mount(&volume.name, path));
+        push(&mut pod.spec.volumes, volume);
     }
-    container["securityContext"] = pod["containers"][0]["securityContext"].clone();
-    push(&mut pod["containers"], container);
+    pod.spec.containers.push(proxy);
 }
 
-/// Returns the annotations from which clients learn what the running proxy asks of them.
-pub(super) fn annotations(input: &Input<'_>) -> impl Iterator<Item = (String, String)> {
-    let tls = input.spec.tls.resolved(input.name);
-    let all = [
-        tls.enabled
-            .then(|| (names::TLS_PROXY.to_owned(), json!(tls).to_string())),
-        input
-            .proxy_checks_logins()
-            .then(|| (names::LOGINS.to_owned(), "true".to_owned())),
-    ];
-    all.into_iter().flatten()
-}
-
-/// Sets the image of the proxy, if the pod template has one.
-pub(crate) fn set_image(template: &mut Value, image: Option<&str>) {
-    if let (Some(image), Some(proxy)) = (image, template.pointer_mut("/spec/containers/1")) {
-        proxy["image"] = json!(image);
+/// Sets the image of the proxy, if the pod has one.
+pub(crate) fn set_image(pod: &mut Template, image: &str) {
+    let mut sidecars = pod.spec.containers.iter_mut();
+    if let Some(proxy) = sidecars.find(|it| it.name == names::PROXY_CONTAINER) {
+        proxy.image = Some(image.into());
     }
 }
 
@@ -115,37 +93,30 @@ fn arguments(generation: Generation, input: &Input<'_>) -> Vec<String> {
     all
 }
 
-fn container(generation: Generation, input: &Input<'_>) -> Value {
-    let spec = input.spec;
-    let probe = |path: &str, period: u32, failures: u32| {
-        json!({
-            "httpGet": { "path": path, "port": "metrics" },
-            "periodSeconds": period,
-            "timeoutSeconds": 5,
-            "failureThreshold": failures,
-        })
+fn sidecar(broker: &Container, input: &Input<'_>) -> Container {
+    let readiness = Timing {
+        period: 2,
+        timeout: 5,
+        failures: 6,
     };
-    // The proxy waits for the broker to exit, which it does not if only the proxy is restarted.
-    let mut liveness = probe("/proxy/live", 10, 3);
-    liveness["terminationGracePeriodSeconds"] = json!(1);
-    let mut limits = json!({ "memory": "256Mi" });
-    // A quota that demands a CPU limit of the broker demands one of every container.
-    if !json!(spec.resources)["limits"]["cpu"].is_null() {
-        limits["cpu"] = json!("1");
+    let default = ResourceRequirements {
+        requests: Some(amounts(Some("50m"), "32Mi")),
+        limits: Some(amounts(has_cpu_limit(broker).then_some("1"), "256Mi")),
+        claims: None,
+    };
+    Container {
+        command: Some(vec!["/rivven-proxy".into()]),
+        ports: Some(vec![
+            port("client", names::CLIENT_PORT),
+            port("metrics", names::API_PORT),
+        ]),
+        readiness_probe: Some(readiness.http(http_get("/proxy/ready", "metrics"))),
+        liveness_probe: Some(Probe {
+            // The proxy waits for the broker to exit, which it does not if only the proxy is restarted.
+            termination_grace_period_seconds: Some(1),
+            ..Timing::LIVENESS.http(http_get("/proxy/live", "metrics"))
+        }),
+        resources: Some(input.spec.proxy_resources().cloned().unwrap_or(default)),
+        ..container::restricted(names::PROXY_CONTAINER, IMAGE)
     }
-    let default = json!({ "requests": { "cpu": "50m", "memory": "32Mi" }, "limits": limits });
-    json!({
-        "name": names::PROXY_CONTAINER,
-        "image": IMAGE,
-        "command": ["/rivven-proxy"],
-        "args": arguments(generation, input),
-        "ports": [
-            { "name": "client", "containerPort": names::CLIENT_PORT, "protocol": "TCP" },
-            { "name": "metrics", "containerPort": names::API_PORT, "protocol": "TCP" },
-        ],
-        "readinessProbe": probe("/proxy/ready", 2, 6),
-        "livenessProbe": liveness,
-        "resources": spec.proxy_resources().map_or(default, |resources| json!(resources)),
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-    })
 }

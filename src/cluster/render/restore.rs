@@ -1,5 +1,8 @@
 //! Renders the first broker's volume claim and the Job that restores a backup to it.
 
+use k8s_openapi::api::core::v1::PodSpec;
+use rivven_fsm::cluster::rebuild::Stage;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::input::Input;
@@ -43,6 +46,18 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
 /// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the
 /// broker, because many volumes are bound to the node or zone that first used them.
 pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
+    job_at(Stage::Off, input, from, set, claim, image)
+}
+
+/// Like [`job`], for a cluster whose rebuild is at this stage.
+pub(crate) fn job_at(
+    stage: Stage,
+    input: &Input<'_>,
+    from: &RestoreFrom,
+    set: &Value,
+    claim: &str,
+    image: &str,
+) -> Value {
     let mut inherited = input.spec.inherited_metadata.clone();
     inherited
         .labels
@@ -61,7 +76,7 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
         claim.as_bytes()
     ]));
 
-    let broker = &set["spec"]["template"]["spec"];
+    let broker = PodSpec::deserialize(&set["spec"]["template"]["spec"]).unwrap_or_default();
     let mut options = vec![
         ("--source", Some(archive_job::location(&from.source))),
         ("--point", from.point.clone()),
@@ -78,35 +93,25 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
         image,
         archive: &from.source,
         service_account: from.service_account_name.as_deref(),
-        security_context: broker["securityContext"].clone(),
+        security_context: broker.security_context.unwrap_or_default(),
         // The node must also fit the broker.
         resources: input.spec.resources.as_ref(),
         command: "restore",
         options,
     };
-    let pods = metadata::of_job_pods(&inherited, &labels);
-    let mut spec = run.job_spec(&pods);
-    spec["ttlSecondsAfterFinished"] = json!(TTL_SECONDS);
-    let pod = &mut spec["template"]["spec"];
-    for field in [
-        "affinity",
-        "imagePullSecrets",
-        "nodeSelector",
-        "priorityClassName",
-        "tolerations",
-    ] {
-        if let Some(value) = broker.get(field) {
-            pod[field] = value.clone();
-        }
+    let mut pod = run.pod(metadata::of_job_pods(&inherited, &labels));
+    pod.spec.affinity = broker.affinity;
+    pod.spec.image_pull_secrets = broker.image_pull_secrets;
+    pod.spec.node_selector = broker.node_selector;
+    pod.spec.priority_class_name = broker.priority_class_name;
+    pod.spec.tolerations = broker.tolerations;
+    archive_job::run_beside_follower(&mut pod, &from.source);
+    pod.mount_claim(pod::DATA_DIR, "data", &names::claim(input.name, 0));
+    if matches!(stage, Stage::Rebuilding { .. }) {
+        push(&mut pod.main.args, "--rebuild".into());
+        archive_job::set_env(&mut pod, "RIVVEN_BACKUP_CLUSTER_UID", input.uid);
     }
-    archive_job::run_beside_follower(pod, &from.source);
-    push(
-        &mut pod["volumes"],
-        json!({ "name": "data", "persistentVolumeClaim": { "claimName": names::claim(input.name, 0) } }),
-    );
-    push(
-        &mut pod["containers"][0]["volumeMounts"],
-        json!({ "name": "data", "mountPath": pod::DATA_DIR }),
-    );
+    let mut spec = archive_job::job_spec(&pod);
+    spec["ttlSecondsAfterFinished"] = json!(TTL_SECONDS);
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec })
 }

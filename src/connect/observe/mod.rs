@@ -399,10 +399,11 @@ async fn render_connect(
     };
     let mut workers = BTreeMap::new();
     for (index, file) in &files {
-        workers.extend(render::worker_objects(&input, *index, file));
-        if let Some((login, worker)) = login.zip(workers.get_mut(&Object::Worker(*index))) {
-            login.add(worker, &broker, certificates);
-        }
+        workers.extend(render::worker_objects(&input, *index, file, |pod| {
+            if let Some(login) = login {
+                login.add(pod, (key.name, *index), &broker, certificates);
+            }
+        }));
         yield_now().await;
     }
     view.desired = render::with_shared_objects(&input, workers);

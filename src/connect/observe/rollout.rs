@@ -155,13 +155,13 @@ async fn check(
     let name = names::worker(key.name, 0);
     let workload = observer.caches.json("Deployment", key.namespace, &name);
     let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
-    let pod = dry_run::pod_of(&workload, &after);
+    let pod = dry_run::pod_of(&workload, &json!(after));
     let mut check = PodCheck::default();
     check.fields = pod_check::changed_fields(&json!(settings(proven)), &json!(settings(spec)));
     check.dry_run = dry_run::admit(&observer.reader, key.namespace, &pod, Some(running)).await;
     let change = Change {
-        before: &before["spec"],
-        after: &after["spec"],
+        before: &before,
+        after: &after,
     };
     if check.dry_run != DryRun::Passed || !change.needs_job() {
         return (check, None);

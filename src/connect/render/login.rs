@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
+use rivven_fsm::connect::is_job;
 
 use super::input::TLS_DIR;
-use crate::k8s::metadata::hash;
-use crate::k8s::pod_spec::{self, LOGIN_DIR, push};
+use crate::k8s::container::{self, amounts, has_cpu_limit};
+use crate::k8s::pod_spec::{LOGIN_DIR, Template, push};
+use crate::k8s::volume;
 use crate::names;
 
 /// The key of the password in a worker's Secret.
@@ -22,40 +24,42 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Adds the login to a worker's Deployment or Job. `tls` has the keys of its certificate's Secret.
-    pub(crate) fn add(&self, worker: &mut Value, broker: &str, tls: Option<&BTreeSet<String>>) {
-        let (secret, is_job) = (worker["metadata"]["name"].clone(), worker["kind"] == "Job");
-        let template = &mut worker["spec"]["template"];
-        let pod = &mut template["spec"];
+    /// Adds the login to the pod of a worker. `tls` has the keys of its certificate's Secret.
+    pub(crate) fn add(
+        &self,
+        pod: &mut Template,
+        (connect, index): (&str, u32),
+        broker: &str,
+        tls: Option<&BTreeSet<String>>,
+    ) {
         // A worker substitutes variables in its config, so the password must not be one.
-        if let Some(variables) = pod["containers"][0]["env"].as_array_mut() {
-            variables.retain(|variable| variable["name"] != PASSWORD_KEY);
+        if let Some(variables) = &mut pod.main.env {
+            variables.retain(|variable| variable.name != PASSWORD_KEY);
         }
-        let volume = pod_spec::login_volume(secret.as_str().unwrap_or_default(), PASSWORD_KEY);
+        let volume = volume::login(&names::worker(connect, index), PASSWORD_KEY);
         if let Some(image) = &self.forwarder {
-            let mut container = self.forwarder(image, &pod["containers"][0], broker, tls);
-            push(&mut pod["volumes"], volume);
-            if is_job {
+            let mut container = self.forwarder(image, &pod.main, broker, tls);
+            push(&mut pod.spec.volumes, volume);
+            if is_job(index) {
                 // A Job ends only if the kubelet stops the forwarder.
-                container["restartPolicy"] = json!("Always");
-                push(&mut pod["initContainers"], container);
+                container.restart_policy = Some("Always".into());
+                push(&mut pod.spec.init_containers, container);
             } else {
-                push(&mut pod["containers"], container);
+                pod.spec.containers.push(container);
             }
         } else {
-            pod_spec::add_login(pod, &self.username, volume);
+            pod.add_login(&self.username, volume);
         }
-        let own = hash(&[template.to_string().as_bytes()]);
-        template["metadata"]["annotations"][names::TEMPLATE] = json!(own);
+        pod.annotate(names::TEMPLATE, &pod.hash());
     }
 
     fn forwarder(
         &self,
         image: &str,
-        worker: &Value,
+        worker: &Container,
         broker: &str,
         tls: Option<&BTreeSet<String>>,
-    ) -> Value {
+    ) -> Container {
         let mut args = vec![
             "forward".to_owned(),
             format!("--listen={FORWARDER_ADDRESS}"),
@@ -63,27 +67,23 @@ impl Login {
             format!("--username={}", self.username),
             format!("--password-file={LOGIN_DIR}/{}", names::PASSWORD_KEY),
         ];
-        let mut mounts = vec![json!({ "name": "login", "mountPath": LOGIN_DIR, "readOnly": true })];
+        let mut mounts = vec![volume::read_only(volume::LOGIN, LOGIN_DIR)];
         if let Some(keys) = tls {
             let files = [("ca", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")];
             let files = files.into_iter().filter(|(_, key)| keys.contains(*key));
             args.extend(files.map(|(flag, key)| format!("--{flag}={TLS_DIR}/{key}")));
-            mounts.push(json!({ "name": "tls", "mountPath": TLS_DIR, "readOnly": true }));
+            mounts.push(volume::read_only("tls", TLS_DIR));
         }
-        let mut resources = json!({ "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": { "memory": "64Mi" } });
-        // A quota that demands a CPU limit of the worker demands one of every container.
-        if !worker["resources"]["limits"]["cpu"].is_null() {
-            resources["limits"]["cpu"] = json!("500m");
+        Container {
+            command: Some(vec!["/rivven-proxy".into()]),
+            args: Some(args),
+            volume_mounts: Some(mounts),
+            resources: Some(ResourceRequirements {
+                requests: Some(amounts(Some("10m"), "16Mi")),
+                limits: Some(amounts(has_cpu_limit(worker).then_some("500m"), "64Mi")),
+                claims: None,
+            }),
+            ..container::restricted("forwarder", image)
         }
-        json!({
-            "name": "forwarder",
-            "image": image,
-            "command": ["/rivven-proxy"],
-            "args": args,
-            "volumeMounts": mounts,
-            "resources": resources,
-            "securityContext": worker["securityContext"],
-            "terminationMessagePolicy": "FallbackToLogsOnError",
-        })
     }
 }

@@ -24,7 +24,8 @@ use crate::api::connect::bundled_image;
 use crate::api::connectors::SourceConnector;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner, hash};
-use crate::k8s::pod_spec;
+use crate::k8s::network;
+use crate::k8s::pod_spec::Template;
 use crate::names;
 pub use input::{File, Input};
 
@@ -124,12 +125,17 @@ pub fn objects(input: &Input<'_>) -> BTreeMap<Object, Value> {
     let workers = input
         .files
         .iter()
-        .flat_map(|(index, file)| worker_objects(input, *index, file));
+        .flat_map(|(index, file)| worker_objects(input, *index, file, |_| {}));
     with_shared_objects(input, workers.collect())
 }
 
-/// The Secret of a worker, and its Deployment or Job.
-pub(crate) fn worker_objects(input: &Input<'_>, index: u32, file: &File) -> Vec<(Object, Value)> {
+/// The Secret of a worker, and its Deployment or Job. `adapt` completes its pod.
+pub(crate) fn worker_objects(
+    input: &Input<'_>,
+    index: u32,
+    file: &File,
+    adapt: impl FnOnce(&mut Template),
+) -> Vec<(Object, Value)> {
     let mut objects = Vec::new();
     if !file.variables.is_empty() {
         objects.push((Object::Secret(index), secret(input, index)));
@@ -137,10 +143,12 @@ pub(crate) fn worker_objects(input: &Input<'_>, index: u32, file: &File) -> Vec<
             return objects;
         }
     }
+    let mut pod = pod::template(input, index, file);
+    adapt(&mut pod);
     let worker = if is_job(index) {
-        job(input, index, file)
+        job(input, index, &pod)
     } else {
-        deployment(input, index, file)
+        deployment(input, index, &pod)
     };
     objects.push((Object::Worker(index), worker));
     objects
@@ -269,9 +277,9 @@ fn service(input: &Input<'_>, ports: &[(String, u16)]) -> Value {
 pub(crate) fn network_policy(input: &Input<'_>, operator_namespace: Option<&str>) -> Value {
     let (selector, settings) = (names::connect_selector(input.name), &input.spec.settings);
     let rule = |from: Vec<Value>, port: u16| json!({ "from": from, "ports": [{ "protocol": "TCP", "port": port }] });
-    let operator = pod_spec::operator_peer(operator_namespace);
+    let operator = network::operator_peer(operator_namespace);
     let mut rules = vec![rule(vec![operator], settings.health.port)];
-    let mut pods = pod_spec::no_pod(&selector);
+    let mut pods = network::no_pod(&selector);
     if let Some(policy) = &input.spec.network_policy {
         pods = json!({ "matchLabels": selector });
         let peer =
@@ -305,7 +313,7 @@ pub(crate) fn network_policy(input: &Input<'_>, operator_namespace: Option<&str>
 }
 
 /// Renders the pod template of a worker without connectors, which has only the pod settings of `spec`.
-pub(crate) fn bare_template(key: ObjectKey<'_>, spec: &RivvenConnectSpec) -> Value {
+pub(crate) fn bare_template(key: ObjectKey<'_>, spec: &RivvenConnectSpec) -> Template {
     let input = Input {
         name: key.name,
         namespace: key.namespace,
@@ -333,7 +341,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
         endpoint["interval"] = json!(interval);
     }
     let metadata = metadata(input, &names::connect(input.name));
-    pod_spec::service_monitor(
+    network::service_monitor(
         metadata,
         &metrics.service_monitor_labels,
         &names::connect_selector(input.name),
@@ -343,7 +351,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
 
 /// Renders the Job of a finite source. It is retried until it succeeds, and then kept as the record
 /// of completion. Its name is deterministic, so a stale cache cannot cause a second Job.
-fn job(input: &Input<'_>, index: u32, file: &File) -> Value {
+fn job(input: &Input<'_>, index: u32, pod: &Template) -> Value {
     let mut metadata = metadata(input, &names::worker(input.name, index));
     metadata["labels"][names::WORKER] = json!(index.to_string());
     let runs = input.runs.get(&index);
@@ -362,13 +370,13 @@ fn job(input: &Input<'_>, index: u32, file: &File) -> Value {
             "backoffLimit": i32::MAX,
             // A terminating pod is replaced only after it has stopped.
             "podReplacementPolicy": "Failed",
-            "template": pod::template(input, index, file),
+            "template": pod,
         },
     })
 }
 
 /// Uses `Recreate`, so that a connector stops before it starts with another configuration.
-fn deployment(input: &Input<'_>, index: u32, file: &File) -> Value {
+fn deployment(input: &Input<'_>, index: u32, pod: &Template) -> Value {
     let mut metadata = metadata(input, &names::worker(input.name, index));
     metadata["labels"][names::WORKER] = json!(index.to_string());
     let mut selector = names::connect_selector(input.name);
@@ -382,7 +390,7 @@ fn deployment(input: &Input<'_>, index: u32, file: &File) -> Value {
             "revisionHistoryLimit": 2,
             "strategy": { "type": "Recreate" },
             "selector": { "matchLabels": selector },
-            "template": pod::template(input, index, file),
+            "template": pod,
         },
     })
 }

@@ -1,14 +1,16 @@
 //! The pod of a worker.
 
+use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::connect::{Role, is_job};
-use serde_json::{Value, json};
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
 use super::webhook;
 use crate::api::common::reference;
 use crate::api::connect::bundled_image;
-use crate::k8s::metadata::{self, hash};
-use crate::k8s::pod_spec;
+use crate::k8s::container::{self, Timing};
+use crate::k8s::pod_spec::{self, Template, non_empty, push};
+use crate::k8s::{metadata, volume};
 use crate::names;
 
 /// Where the operator's image and the worker's own have the program.
@@ -23,140 +25,103 @@ pub(crate) fn start_over_command(namespace: &str, pod: &str, source: &str) -> St
 }
 
 /// A worker exits immediately on SIGTERM. Records that it has not committed are consumed again.
-const GRACE_SECONDS: u32 = 10;
+const GRACE_SECONDS: i64 = 10;
 
 /// Renders a worker's pod template, annotated with its own hash to identify up-to-date pods.
-pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Value {
+pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Template {
     let spec = input.spec;
-    let inherited = &spec.inherited_metadata;
+    let selector = names::connect_selector(input.name);
+    let spread = pod_spec::spread(&spec.topology_spread_constraints, &selector);
+    let mut pod = Template::new(
+        pod_metadata(input, index),
+        main_container(input, index, file),
+        PodSpec {
+            // The worker ignores SIGTERM only if it is PID 1 (observed on 0.0.22).
+            share_process_namespace: Some(true),
+            termination_grace_period_seconds: Some(GRACE_SECONDS),
+            security_context: Some(pod_spec::security_context(&spec.security_context)),
+            restart_policy: is_job(index).then(|| "OnFailure".into()),
+            image_pull_secrets: non_empty(&spec.image_pull_secrets),
+            tolerations: non_empty(&spec.tolerations),
+            node_selector: non_empty(&spec.node_selector),
+            priority_class_name: spec.priority_class_name.clone(),
+            service_account_name: spec.service_account_name.clone(),
+            topology_spread_constraints: non_empty(&spread),
+            affinity: spec.affinity.clone(),
+            ..Default::default()
+        },
+    );
+    let config = names::connect_config(input.name);
+    let only = Some(vec![volume::item(&file.key(index), "connect.yaml")]);
+    pod.mount(CONFIG_DIR, volume::config_map("config", &config, only));
+    if spec.tls.enabled {
+        let issued = names::connect_certificate_secret(input.name);
+        let certificate = match &spec.tls.cert_secret_name {
+            Some(secret) => volume::secret("tls", secret, None),
+            None => volume::client_tls(&config, Some(&issued)),
+        };
+        pod.mount(TLS_DIR, certificate);
+    }
+    if let Some(hash) = input.secrets.get(&index) {
+        pod.annotate(names::SECRETS, hash);
+    }
+    if let Some(value) = input.restarted_at {
+        pod.annotate(names::RESTARTED_AT, value);
+    }
+    if let Some(image) = bundled_image(&spec.image) {
+        pod.main.image = Some(image.into());
+        pod.main.command = Some(vec![WORKER.into()]);
+        pod.annotate(names::BUNDLED_WORKER, "true");
+    }
+    pod.annotate(names::TEMPLATE, &pod.hash());
+    pod
+}
+
+fn pod_metadata(input: &Input<'_>, index: u32) -> ObjectMeta {
+    let (spec, inherited) = (input.spec, &input.spec.inherited_metadata);
     let mut labels = metadata::of_pods(&inherited.labels, &spec.pod_labels);
     labels.extend(names::connect_labels(input.name));
     labels.insert(names::WORKER.to_owned(), index.to_string());
-    let runs: Vec<String> = input
-        .runs
-        .get(&index)
-        .into_iter()
-        .flatten()
-        .map(ToString::to_string)
-        .collect();
-    let mut annotations = json!(metadata::of_pods(
-        &inherited.annotations,
-        &spec.pod_annotations
-    ));
-    annotations[names::CONNECTORS] = json!(runs.join(","));
-    if let Some(hash) = input.secrets.get(&index) {
-        annotations[names::SECRETS] = json!(hash);
+    let runs = input.runs.get(&index).into_iter().flatten();
+    let runs: Vec<String> = runs.map(ToString::to_string).collect();
+    let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
+    annotations.insert(names::CONNECTORS.to_owned(), runs.join(","));
+    ObjectMeta {
+        labels: Some(labels),
+        annotations: Some(annotations),
+        ..Default::default()
     }
-    if let Some(value) = input.restarted_at {
-        annotations[names::RESTARTED_AT] = json!(value);
-    }
-    if bundled_image(&spec.image).is_some() {
-        annotations[names::BUNDLED_WORKER] = json!("true");
-    }
-    let mut volumes = vec![json!({
-        "name": "config",
-        "configMap": {
-            "name": names::connect_config(input.name),
-            "items": [{ "key": file.key(index), "path": "connect.yaml" }],
-        },
-    })];
-    if let Some(secret) = spec
-        .tls
-        .cert_secret_name
-        .as_ref()
-        .filter(|_| spec.tls.enabled)
-    {
-        volumes.push(json!({ "name": "tls", "secret": { "secretName": secret } }));
-    } else if spec.tls.enabled {
-        let secret = names::connect_certificate_secret(input.name);
-        volumes.push(pod_spec::client_tls_volume(
-            &names::connect_config(input.name),
-            Some(&secret),
-        ));
-    }
-    let mut pod = json!({
-        "automountServiceAccountToken": false,
-        "enableServiceLinks": false,
-        // The worker ignores SIGTERM only if it is PID 1 (observed on 0.0.22).
-        "shareProcessNamespace": true,
-        "terminationGracePeriodSeconds": GRACE_SECONDS,
-        "securityContext": pod_spec::security_context(&spec.security_context),
-        "containers": [container(input, index, file)],
-        "volumes": volumes,
-    });
-    let selector = names::connect_selector(input.name);
-    let spread = pod_spec::spread(&spec.topology_spread_constraints, &selector);
-    let optional = [
-        ("restartPolicy", json!(is_job(index).then_some("OnFailure"))),
-        ("imagePullSecrets", json!(spec.image_pull_secrets)),
-        ("tolerations", json!(spec.tolerations)),
-        ("nodeSelector", json!(spec.node_selector)),
-        ("priorityClassName", json!(spec.priority_class_name)),
-        ("serviceAccountName", json!(spec.service_account_name)),
-        ("topologySpreadConstraints", spread),
-    ];
-    pod_spec::set_non_empty(&mut pod, optional);
-    if let Some(affinity) = &spec.affinity {
-        pod["affinity"] = json!(affinity);
-    }
-    let mut template =
-        json!({ "metadata": { "labels": labels, "annotations": annotations }, "spec": pod });
-    let own = hash(&[template.to_string().as_bytes()]);
-    template["metadata"]["annotations"][names::TEMPLATE] = json!(own);
-    template
 }
 
-fn container(input: &Input<'_>, index: u32, file: &File) -> Value {
-    let spec = input.spec;
-    let mut mounts = vec![json!({ "name": "config", "mountPath": CONFIG_DIR, "readOnly": true })];
-    if spec.tls.enabled {
-        mounts.push(json!({ "name": "tls", "mountPath": TLS_DIR, "readOnly": true }));
-    }
-    let mut variables = vec![json!({ "name": "NO_COLOR", "value": "1" })];
-    variables.extend(file.variables.keys().map(|name| {
-        let key = json!({ "name": names::worker(input.name, index), "key": name });
-        json!({ "name": name, "valueFrom": { "secretKeyRef": key } })
-    }));
-    variables.extend(spec.env.iter().map(|variable| json!(variable)));
-    let port = |(name, port): (String, u16)| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mut container = json!({
-        "name": names::CONTAINER,
-        "image": reference(&spec.image, &spec.version),
-        "args": ["--config", format!("{CONFIG_DIR}/connect.yaml"), "run"],
-        "env": variables,
-        "volumeMounts": mounts,
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": { "drop": ["ALL"] },
-        },
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-    });
-    if let Some(image) = bundled_image(&spec.image) {
-        container["image"] = json!(image);
-        container["command"] = json!([WORKER]);
-    }
+fn main_container(input: &Input<'_>, index: u32, file: &File) -> Container {
+    let (spec, secret) = (input.spec, names::worker(input.name, index));
+    let from_secret = |name: &String| container::env_from_secret(name, &secret, name);
+    let mut variables = vec![container::env("NO_COLOR", "1")];
+    variables.extend(file.variables.keys().map(from_secret));
+    variables.extend_from_slice(&spec.env);
+    let config = format!("{CONFIG_DIR}/connect.yaml");
+    let mut worker = Container {
+        image_pull_policy: spec.image_pull_policy.map(container::pull_policy),
+        args: Some(vec!["--config".into(), config, "run".into()]),
+        env: Some(variables),
+        resources: spec.resources.clone(),
+        ..container::restricted(names::CONTAINER, &reference(&spec.image, &spec.version))
+    };
     let mut ports = ports(spec);
     ports.extend(webhook::ports(spec, |source| {
         let mut runs = input.runs.get(&index).into_iter().flatten();
         runs.any(|id| id.role == Role::Source && id.name == source.name)
     }));
-    if !ports.is_empty() {
-        container["ports"] = ports.into_iter().map(port).collect();
+    for (name, port) in ports {
+        push(&mut worker.ports, container::port(&name, port));
     }
     if spec.settings.health.enabled {
         // `/health` and `/ready` always return 503 (observed on 0.0.22). And a webhook source must
         // stay an endpoint while the broker is unavailable, to tell its senders when to retry.
-        let live = json!({ "path": "/live", "port": "health" });
-        container["startupProbe"] = json!({ "httpGet": live, "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 60 });
-        container["livenessProbe"] = json!({ "httpGet": live, "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 3 });
-        container["readinessProbe"] = json!({ "httpGet": live, "periodSeconds": 5, "timeoutSeconds": 5, "failureThreshold": 3 });
+        let live = || container::http_get("/live", "health");
+        worker.startup_probe = Some(Timing::every_second(60).http(live()));
+        worker.liveness_probe = Some(Timing::LIVENESS.http(live()));
+        worker.readiness_probe = Some(Timing::READINESS.http(live()));
     }
-    if let Some(policy) = spec.image_pull_policy {
-        container["imagePullPolicy"] = json!(policy);
-    }
-    if let Some(resources) = &spec.resources {
-        container["resources"] = json!(resources);
-    }
-    container
+    worker
 }

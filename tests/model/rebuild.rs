@@ -373,8 +373,7 @@ async fn data_that_the_backup_omits_is_reported_before_and_after_a_rebuild() {
             .to_string()
             .contains("payments")
     );
-    let result =
-        json!({ "point": "20200101T020000Z", "leftOut": "payments", "missed": missed("", 150) });
+    let result = json!({ "point": "20200101T020000Z", "records": 12, "leftOut": "payments", "missed": missed("", 150) });
     restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));
     world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
     reports(&world, "RecordsLost").await;

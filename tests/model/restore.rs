@@ -131,6 +131,22 @@ async fn a_restore_with_records_or_without_a_count_is_not_reported_as_empty() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unreadable_result_counts_neither_as_complete_nor_as_empty() {
+    let truncated = r#"{"point":"20200101T020000Z","records":12,"leftOut":"paym"#;
+    for result in [truncated, r#"{"point":"20200101T020000Z"}"#] {
+        let how = Behaviour::EndsWith(0, result.to_owned());
+        let world = begun(restored("x", "Retain"), how);
+        world.settle().await.unwrap();
+        assert_eq!(
+            status(&world)["message"],
+            "1 of 1 broker ready, but the restored backup lacks an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log)"
+        );
+        let reported = condition(&status(&world), "RestoreComplete");
+        assert_condition(&reported, "False", "RestoreIncomplete");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_volume_restore_is_reported_and_retried_with_another_source() {
     let full = "Error: /data could not be written and is empty again: use a larger one";
     let world = begun(

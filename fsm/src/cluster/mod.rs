@@ -12,6 +12,7 @@ pub mod facts;
 pub mod image_check;
 pub mod plan;
 pub mod pod_check;
+mod restoring;
 pub(crate) mod retry;
 pub mod rollback;
 pub mod step;

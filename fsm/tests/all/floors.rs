@@ -37,6 +37,7 @@ const FLOORS: &[&str] = &[
     "cluster/effects",
     "cluster/retry",
     "cluster/admission",
+    "cluster/restoring",
     "cluster/rollback",
     "cluster/summary",
     "cluster/image_check",

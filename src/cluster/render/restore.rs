@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::input::Input;
 use super::pod;
 use crate::api::backup::RestoreFrom;
+use crate::api::quantity::bytes;
 use crate::k8s::metadata;
 use crate::k8s::pod_spec::push;
 use crate::names;
@@ -41,6 +42,15 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
         spec.remove("volumeName");
     }
     json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec })
+}
+
+/// Like [`volume`], and records on the claim if the volumes have grown beyond the spec to `size`.
+pub(crate) fn growing_volume(input: &Input<'_>, set: &Value, purpose: &str, size: u64) -> Value {
+    let mut claim = volume(input, set, purpose);
+    if bytes(&input.spec.storage.size) < Some(size) {
+        claim["metadata"]["annotations"][names::GROWS_TO] = json!(size.to_string());
+    }
+    claim
 }
 
 /// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the

@@ -1,55 +1,29 @@
 //! Observes the restore of a backup to a new volume: for `restoreFrom`, or for a rebuild.
 
+mod result;
+
 use std::collections::BTreeSet;
 
-use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use rivven_fsm::backup::Missed;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{self as fsm, Object, Presence};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use self::result::JobResult;
 use super::admission::Chosen;
 use super::desired::Desired;
 use super::live::{cached_object, live_object};
 use super::objects::Separate;
 use super::stored::Stored;
 use crate::api::backup::RestoreFrom;
-use crate::api::quantity::bytes;
 use crate::cluster::render;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
 use crate::k8s::pod;
-use crate::k8s::redact::sanitize;
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::last_backup::sanitized;
-
-/// The termination message that `rivven-backup restore --result` writes.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct JobResult {
-    point: String,
-    records: u64,
-    until: Option<DateTime<Utc>>,
-    lost: Vec<LostOffsets>,
-    /// The number of partitions that did not fit into the message.
-    more: u64,
-    missed: Option<Missed>,
-    /// The topics that the broker had and the volume does not.
-    left_out: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct LostOffsets {
-    topic: String,
-    partition: u32,
-    from: u64,
-    to: u64,
-}
 
 /// The progress of the restore, and the volume claim to create.
 #[derive(Default)]
@@ -107,31 +81,18 @@ pub(super) async fn observe_restore_job(
                 .await?
         }
     };
-    let from = match stored.rebuild {
-        Stage::Off => chosen.spec(stored).restore_from.as_ref(),
-        Stage::Rebuilding { .. } => rebuild_from,
-        Stage::Protected | Stage::Lost { .. } => None,
-    };
+    let spec = chosen.spec(stored);
+    let from = stored
+        .rebuild
+        .source(spec.restore_from.as_ref(), rebuild_from);
     let hash = from.map(|from| render::restore::fingerprint(from, set));
     let recorded = claim
         .as_ref()
         .and_then(|claim| claim.annotations().get(names::RESTORING));
-    let restore = match (&hash, &claim, recorded) {
-        // An existing volume holds either the backup or newer data.
-        (None, _, None) | (Some(_), Some(_), None) => return Ok(Default::default()),
-        (None, _, Some(_)) => fsm::Restore::Abandoned,
-        (Some(_), None, _) => fsm::Restore::Wanted,
-        (Some(hash), Some(_), Some(recorded)) if hash != recorded => fsm::Restore::Outdated,
-        _ => fsm::Restore::Writing {
-            done: None,
-            failed: None,
-            running: None,
-        },
+    let Some(restore) = fsm::Restore::of(hash.as_ref(), claim.is_some(), recorded) else {
+        return Ok(Default::default());
     };
-    let input = render::Input {
-        spec: chosen.spec(stored),
-        ..*input
-    };
+    let input = render::Input { spec, ..*input };
     let is_writing = matches!(restore, fsm::Restore::Writing { .. });
     let image = observer
         .settings
@@ -142,14 +103,8 @@ pub(super) async fn observe_restore_job(
         let uid = claim.uid().unwrap_or_default();
         render::restore::job_at(stored.rebuild, &input, from, set, &uid, image)
     });
-    let mut volume = hash.map(|hash| render::restore::volume(&input, set, &hash));
-    if let Some(volume) = volume
-        .as_mut()
-        .filter(|_| bytes(&input.spec.storage.size) < Some(chosen.storage_bytes))
-    {
-        volume["metadata"]["annotations"][names::GROWS_TO] =
-            json!(chosen.storage_bytes.to_string());
-    }
+    let volume =
+        hash.map(|hash| render::restore::growing_volume(&input, set, &hash, chosen.storage_bytes));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let (restore, result) = match (&presence, &live) {
@@ -158,14 +113,10 @@ pub(super) async fn observe_restore_job(
         }
         _ => (restore, None),
     };
-    let lost = match stored.rebuild {
-        Stage::Rebuilding { since, .. } => result.map(|result| result.describe_loss(since)),
-        _ => result.and_then(|result| result.describe_unsaved()),
-    };
     let restoring = Restoring {
         restore: Some(restore),
         volume,
-        lost,
+        lost: result.and_then(|result| result.describe_missing(stored.rebuild)),
     };
     Ok((
         restoring,
@@ -187,10 +138,7 @@ fn restore_progress(
     for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => {
-                done = Some(
-                    serde_json::from_str(end.message.as_deref().unwrap_or_default())
-                        .unwrap_or_default(),
-                );
+                done = Some(JobResult::parse(end.message.as_deref().unwrap_or_default()));
             }
             Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),
             Attempt::Running => running = Some(Box::new(pod::facts(&attempt))),
@@ -199,10 +147,7 @@ fn restore_progress(
     }
     // Somebody may have deleted its pod.
     let result = done.or_else(|| is_complete(job).then(JobResult::default));
-    let done = result.as_ref().map(|result| fsm::Restored {
-        point: result.point.clone(),
-        records: result.records,
-    });
+    let done = result.as_ref().map(JobResult::restored);
     (
         fsm::Restore::Writing {
             done,
@@ -211,51 +156,4 @@ fn restore_progress(
         },
         result,
     )
-}
-
-impl JobResult {
-    /// What the backup lacked.
-    fn describe_unsaved(&self) -> Option<String> {
-        let topics = self.left_out.as_ref().map(|names| {
-            format!(
-                "all records of the topics that it left out ({})",
-                sanitize(names, &[])
-            )
-        });
-        let missed = self.missed.clone().map(|it| sanitized(it).describe());
-        let parts: Vec<_> = topics.into_iter().chain(missed).collect();
-        (!parts.is_empty()).then(|| parts.join(", and "))
-    }
-
-    /// Nobody knows how many records the lost volume had, so these are upper bounds.
-    fn describe_loss(&self, noticed: DateTime<Utc>) -> String {
-        let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
-        let saved = self
-            .until
-            .map_or_else(|| "the last backup".to_owned(), time);
-        let offsets = |lost: &LostOffsets| {
-            format!(
-                "{}/{} from offset {} (continues at {})",
-                sanitize(&lost.topic, &[]),
-                lost.partition,
-                lost.from,
-                lost.to
-            )
-        };
-        let mut parts = vec![format!(
-            "any records that were published between {saved} and {} are missing",
-            time(noticed)
-        )];
-        parts.extend(self.lost.iter().map(offsets));
-        parts.extend((self.more > 0).then(|| {
-            format!(
-                "and {} more partitions, which the log of the Job lists",
-                self.more
-            )
-        }));
-        // It comes first, because a status shows only the beginning of a long message.
-        let unsaved = self.describe_unsaved();
-        let unsaved = unsaved.map(|what| format!("the backup lacked {what}; "));
-        unsaved.unwrap_or_default() + &parts.join(", ")
-    }
 }

@@ -1,0 +1,110 @@
+//! Reads what the Job of a restore has written, and describes what it could not bring back.
+
+use chrono::{DateTime, SecondsFormat, Utc};
+use rivven_fsm::backup::Missed;
+use rivven_fsm::cluster::Restored;
+use rivven_fsm::cluster::rebuild::Stage;
+use serde::Deserialize;
+
+use crate::k8s::redact::sanitize;
+use crate::shared::last_backup::sanitized;
+
+/// The termination message that `rivven-backup restore --result` writes. The default stands for a
+/// message that is gone: without a restore point, its count means nothing.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct JobResult {
+    point: String,
+    records: u64,
+    until: Option<DateTime<Utc>>,
+    #[serde(default)]
+    lost: Vec<LostOffsets>,
+    /// The number of partitions that did not fit into the message.
+    #[serde(default)]
+    more: u64,
+    missed: Option<Missed>,
+    /// The topics that the broker had and the volume does not.
+    left_out: Option<String>,
+    #[serde(skip)]
+    is_unreadable: bool,
+}
+
+#[derive(Deserialize)]
+struct LostOffsets {
+    topic: String,
+    partition: u32,
+    from: u64,
+    to: u64,
+}
+
+impl JobResult {
+    pub(super) fn parse(message: &str) -> Self {
+        serde_json::from_str(message).unwrap_or_else(|_| Self {
+            is_unreadable: !message.is_empty(),
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn restored(&self) -> Restored {
+        Restored {
+            point: self.point.clone(),
+            records: self.records,
+        }
+    }
+
+    pub(super) fn describe_missing(&self, stage: Stage) -> Option<String> {
+        match stage {
+            Stage::Rebuilding { since, .. } => Some(self.describe_loss(since)),
+            _ => self.describe_unsaved(),
+        }
+    }
+
+    /// What the backup lacked.
+    fn describe_unsaved(&self) -> Option<String> {
+        if self.is_unreadable {
+            // The Job has succeeded, so the broker may start. But the message may have named a gap.
+            return Some("an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log)".to_owned());
+        }
+        let topics = self.left_out.as_ref().map(|names| {
+            format!(
+                "all records of the topics that it left out ({})",
+                sanitize(names, &[])
+            )
+        });
+        let missed = self.missed.clone().map(|it| sanitized(it).describe());
+        let parts: Vec<_> = topics.into_iter().chain(missed).collect();
+        (!parts.is_empty()).then(|| parts.join(", and "))
+    }
+
+    /// Nobody knows how many records the lost volume had, so these are upper bounds.
+    fn describe_loss(&self, noticed: DateTime<Utc>) -> String {
+        let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
+        let saved = self
+            .until
+            .map_or_else(|| "the last backup".to_owned(), time);
+        let offsets = |lost: &LostOffsets| {
+            format!(
+                "{}/{} from offset {} (continues at {})",
+                sanitize(&lost.topic, &[]),
+                lost.partition,
+                lost.from,
+                lost.to
+            )
+        };
+        let mut parts = vec![format!(
+            "any records that were published between {saved} and {} are missing",
+            time(noticed)
+        )];
+        parts.extend(self.lost.iter().map(offsets));
+        parts.extend((self.more > 0).then(|| {
+            format!(
+                "and {} more partitions, which the log of the Job lists",
+                self.more
+            )
+        }));
+        // It comes first, because a status shows only the beginning of a long message.
+        let unsaved = self.describe_unsaved();
+        let unsaved = unsaved.map(|what| format!("the backup lacked {what}; "));
+        unsaved.unwrap_or_default() + &parts.join(", ")
+    }
+}

@@ -2,29 +2,27 @@
 
 mod admin;
 pub(crate) mod canary;
+mod claim;
 mod races;
 mod resize;
 pub(super) mod restore;
+mod workload;
 
-use chrono::SecondsFormat;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams, PropagationPolicy};
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
-use rivven_fsm::cluster::{Object, Restored, quantity};
+use rivven_fsm::cluster::{Move, Object};
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
 use self::canary::{create_canary, record_canary};
-use self::races::{ensure_claims_not_deleted, ensure_size_not_requested};
+use self::claim::Claim;
+use self::races::ensure_claims_not_deleted;
+use self::workload::Workload;
 use super::observe::ClusterView;
-use super::observe::history::Halt;
 use super::{moves, rejections};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::key::ObjectKey;
-use crate::k8s::pod::APPLICATION;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
@@ -63,10 +61,6 @@ pub(crate) async fn cluster_step(
     remember_outcome(executor, step, outcome)
 }
 
-#[allow(
-    clippy::too_many_lines,
-    reason = "a list of steps and of how each is done"
-)]
 async fn run_step(
     executor: &Executor,
     cluster: &RivvenCluster,
@@ -74,10 +68,18 @@ async fn run_step(
     brokers: &Brokers,
     step: &Step,
 ) -> StepResult {
-    let namespace = cluster.namespace().unwrap_or_default();
-    let name = cluster.name_any();
-    let patch_claim =
-        |name, patch| executor.merge::<PersistentVolumeClaim>(&namespace, name, patch);
+    let key = ObjectKey::of(cluster);
+    let volume = |name, uid| Claim {
+        executor,
+        cluster: key,
+        name,
+        uid,
+    };
+    let set = Workload {
+        executor,
+        cluster: key,
+        view,
+    };
     match step {
         Step::AddFinalizer => {
             let mut cluster = cluster.clone();
@@ -88,7 +90,7 @@ async fn run_step(
             executor.set_finalizer(&cluster, true).await
         }
         Step::RemoveFinalizer => executor.set_finalizer(cluster, false).await,
-        Step::Apply(object) => apply_object(executor, ObjectKey::of(cluster), view, *object).await,
+        Step::Apply(object) => apply_object(executor, key, view, *object).await,
         Step::DeleteObject { object, uid } => {
             delete_owned(executor, view.live.get(object), uid).await
         }
@@ -99,26 +101,15 @@ async fn run_step(
             restored,
         } => {
             restore::record_restore(executor, cluster, view, restored).await?;
-            let annotations = json!({ names::RESTORING: null });
-            let patch = json!({ "metadata": { "uid": uid, "annotations": annotations } });
-            patch_claim(claim, patch).await?;
-            let Restored { point, records } = restored;
-            // The pod that reported the restore point and the count may be gone.
-            let what = if point.is_empty() {
-                "the records of the backup".to_owned()
-            } else {
-                format!("{records} records of the restore point {point}")
-            };
-            Ok(format!("volume claim {claim} holds {what}"))
+            volume(claim, uid).release(restored).await
         }
-        Step::AdoptVolume { claim, uid } => {
-            // Set all labels, because the watches select by them.
-            let mut labels = json!(names::labels(&name));
-            labels[names::CLUSTER_UID] = json!(cluster.uid());
-            let patch = json!({ "metadata": { "uid": uid, "labels": labels } });
-            patch_claim(claim, patch).await?;
-            Ok(format!("volume claim {claim} adopted"))
-        }
+        Step::AdoptVolume { claim, uid } => volume(claim, uid).adopt().await,
+        Step::ExpandVolume { claim, uid, bytes } => volume(claim, uid).expand(view, *bytes).await,
+        Step::TryExpansion { claim, uid, bytes } => volume(claim, uid).try_expansion(*bytes).await,
+        Step::RecordGrowth { claim, uid, bytes } => volume(claim, uid).record_growth(*bytes).await,
+        Step::RecordEmpty { claim, uid, since } => volume(claim, uid).record_empty(*since).await,
+        Step::KeepVolume { claim, uid } => volume(claim, uid).keep().await,
+        Step::DeleteVolume { claim, uid } => volume(claim, uid).delete().await,
         Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
         Step::CreateCanary { container } => {
             create_canary(executor, cluster, view, brokers, container).await
@@ -127,13 +118,19 @@ async fn run_step(
         Step::RecordRebuild(stage) => {
             restore::record_rebuild(executor, &mut cluster.clone(), *stage).await
         }
-        Step::MarkFormed => {
-            let annotations = json!({ names::FORMED: cluster.uid() });
-            let patch = json!({ "metadata": { "uid": cluster.uid(), "annotations": annotations } });
-            executor
-                .merge::<RivvenCluster>(&namespace, &name, patch)
-                .await?;
-            Ok("recorded that the cluster was formed".to_owned())
+        Step::MarkFormed => mark_formed(executor, key).await,
+        Step::RecordMoves { moves } => record_moves(executor, cluster, moves).await,
+        Step::AddLearner { .. }
+        | Step::ChangeVoters { .. }
+        | Step::TransferController { .. }
+        | Step::ElectLeaders { .. }
+        | Step::Reassign { .. } => {
+            let outcome = run_on_leader(key.name, view, brokers, step).await;
+            // Cached responses are stale, even after an error: only the response may be lost.
+            brokers
+                .invalidate(view.members.iter().map(|(_, address)| address))
+                .await;
+            outcome
         }
         Step::HaltRollout {
             broker,
@@ -141,187 +138,39 @@ async fn run_step(
             reason,
             message,
         } => {
-            halt_rollout(
-                executor,
-                &namespace,
-                &name,
-                view,
-                (*broker, revision),
-                &format!("{reason}: {message}"),
-            )
-            .await
+            let why = format!("{reason}: {message}");
+            set.halt_rollout(*broker, revision, &why).await
         }
-        Step::ExpandVolume { claim, uid, bytes } => {
-            ensure_size_not_requested(executor, &namespace, view, claim, *bytes).await?;
-            let at = view
-                .observation
-                .seen_at
-                .to_rfc3339_opts(SecondsFormat::Secs, true);
-            let request = json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
-            let patch = json!({
-                "metadata": { "uid": uid, "annotations": request },
-                "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
-            });
-            patch_claim(claim, patch).await?;
-            Ok(format!(
-                "{} requested for volume claim {claim}",
-                quantity(*bytes)
-            ))
-        }
-        Step::TryExpansion { claim, uid, bytes } => {
-            let api = executor.api::<PersistentVolumeClaim>(&namespace);
-            let patch = json!({
-                "metadata": { "uid": uid },
-                "spec": { "resources": { "requests": { "storage": quantity(*bytes) } } },
-            });
-            let dry = PatchParams {
-                dry_run: true,
-                ..PatchParams::default()
-            };
-            api.patch(claim, &dry, &Patch::Merge(patch)).await?;
-            Ok(format!(
-                "volume claim {claim} may have {}",
-                quantity(*bytes)
-            ))
-        }
-        Step::RecordGrowth { claim, uid, bytes } => {
-            let value = json!({ names::GROWS_TO: bytes.map(|bytes| bytes.to_string()) });
-            let patch = json!({ "metadata": { "uid": uid, "annotations": value } });
-            patch_claim(claim, patch).await?;
-            let size = bytes.map_or_else(|| "the size in the spec".to_owned(), quantity);
-            Ok(format!(
-                "recorded on volume claim {claim} that volumes have {size}"
-            ))
-        }
-        Step::OrphanStatefulSet { uid } => {
-            let set = names::stateful_set(&name);
-            executor
-                .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Orphan))
-                .await?;
-            Ok(format!(
-                "StatefulSet {set} deleted in order to recreate it; its brokers keep running"
-            ))
-        }
-        Step::Scale { uid, replicas } => {
-            let set = names::stateful_set(&name);
-            // The `resourceVersion` keeps this from undoing a concurrent scale-out.
-            let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
-            let metadata =
-                json!({ "uid": uid, "resourceVersion": live["metadata"]["resourceVersion"] });
-            let patch = json!({ "metadata": metadata, "spec": { "replicas": replicas } });
-            executor
-                .merge::<StatefulSet>(&namespace, &set, patch)
-                .await?;
-            Ok(format!("StatefulSet {set} scaled to {replicas}"))
-        }
-        Step::DeletePod { ordinal, uid } => {
-            let pod = names::pod(&name, *ordinal);
-            executor.delete::<Pod>(&namespace, &pod, uid, None).await?;
-            Ok(format!("pod {pod}, which no StatefulSet owns, is stopped"))
-        }
-        Step::RecordMoves { moves } => {
-            let value = if moves.is_empty() {
-                Value::Null
-            } else {
-                json!(moves::text(moves))
-            };
-            // The `resourceVersion` keeps a stale list of moves from replacing a newer one.
-            let version = cluster.resource_version();
-            let metadata = json!({ "uid": cluster.uid(), "resourceVersion": version, "annotations": { names::MOVES: value } });
-            executor
-                .merge::<RivvenCluster>(&namespace, &name, json!({ "metadata": metadata }))
-                .await?;
-            Ok(format!("recorded that {} replicas are moving", moves.len()))
-        }
-        Step::RecordEmpty { claim, uid, since } => {
-            let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
-            let patch =
-                json!({ "metadata": { "uid": uid, "annotations": { names::EMPTY_SINCE: since } } });
-            patch_claim(claim, patch).await?;
-            Ok(format!(
-                "recorded on volume claim {claim} whether its broker is empty"
-            ))
-        }
-        Step::AddLearner { .. }
-        | Step::ChangeVoters { .. }
-        | Step::TransferController { .. }
-        | Step::ElectLeaders { .. }
-        | Step::Reassign { .. } => {
-            let outcome = run_on_leader(&name, view, brokers, step).await;
-            // Cached responses are stale, even after an error: only the response may be lost.
-            brokers
-                .invalidate(view.members.iter().map(|(_, address)| address))
-                .await;
-            outcome
-        }
+        Step::Scale { uid, replicas } => set.scale(uid, *replicas).await,
+        Step::OrphanStatefulSet { uid } => set.orphan(uid).await,
+        Step::DeleteStatefulSet { uid } => set.delete(uid).await,
+        Step::DeletePod { ordinal, uid } => set.delete_pod(*ordinal, uid).await,
+        Step::RestartPod { ordinal, uid } => set.restart_pod(*ordinal, uid).await,
         Step::ResizePod { ordinal, uid } => {
-            resize::resize_pod(
-                executor,
-                view,
-                [&namespace, &names::pod(&name, *ordinal), uid],
-            )
-            .await
-        }
-        Step::RestartPod { ordinal, uid } => {
-            let pod = names::pod(&name, *ordinal);
-            executor.evict(&namespace, &pod, uid).await?;
-            Ok(format!(
-                "pod {pod} evicted; it restarts at the desired revision"
-            ))
-        }
-        Step::DeleteStatefulSet { uid } => {
-            // With foreground deletion, the StatefulSet is gone only once its brokers have stopped.
-            let set = names::stateful_set(&name);
-            executor
-                .delete::<StatefulSet>(&namespace, &set, uid, Some(PropagationPolicy::Foreground))
-                .await?;
-            Ok(format!("StatefulSet {set} deleted; its brokers stop first"))
-        }
-        Step::KeepVolume { claim, uid } => {
-            let patch = json!({ "metadata": { "uid": uid, "labels": { APPLICATION: null } } });
-            patch_claim(claim, patch).await?;
-            Ok(format!(
-                "volume claim {claim} is kept, and no deployment tool tracks it any more"
-            ))
-        }
-        Step::DeleteVolume { claim, uid } => {
-            executor
-                .delete::<PersistentVolumeClaim>(&namespace, claim, uid, None)
-                .await?;
-            Ok(format!("volume claim {claim} deleted"))
+            let pod = names::pod(key.name, *ordinal);
+            resize::resize_pod(executor, view, [key.namespace, &pod, uid]).await
         }
     }
 }
 
-/// Records on the StatefulSet that the rollout of its template was halted.
-async fn halt_rollout(
-    executor: &Executor,
-    namespace: &str,
-    cluster: &str,
-    view: &ClusterView,
-    (broker, revision): (u32, &str),
-    why: &str,
-) -> StepResult {
-    let halt = Halt {
-        template: view.template.clone(),
-        revision: revision.to_owned(),
-        broker,
-        message: format!(
-            "the rollout was halted, and the last spec with which all brokers were healthy is in force: {why}"
-        ),
-    };
-    let live = view.live.get(&Object::StatefulSet).unwrap_or(&Value::Null);
-    // The `resourceVersion` ensures that the template is still the one that failed.
-    let metadata = json!({
-        "uid": live["metadata"]["uid"],
-        "resourceVersion": live["metadata"]["resourceVersion"],
-        "annotations": { names::HALTED: json!(halt).to_string() },
-    });
-    let patch = json!({ "metadata": metadata });
+async fn mark_formed(executor: &Executor, key: ObjectKey<'_>) -> StepResult {
+    let annotations = json!({ names::FORMED: key.uid });
+    let patch = json!({ "metadata": { "uid": key.uid, "annotations": annotations } });
     executor
-        .merge::<StatefulSet>(namespace, &names::stateful_set(cluster), patch)
+        .merge::<RivvenCluster>(key.namespace, key.name, patch)
         .await?;
-    Ok(halt.message)
+    Ok("recorded that the cluster was formed".to_owned())
+}
+
+async fn record_moves(executor: &Executor, cluster: &RivvenCluster, moves: &[Move]) -> StepResult {
+    let value = (!moves.is_empty()).then(|| moves::text(moves));
+    // The `resourceVersion` keeps a stale list of moves from replacing a newer one.
+    let (key, version) = (ObjectKey::of(cluster), cluster.resource_version());
+    let metadata = json!({ "uid": key.uid, "resourceVersion": version, "annotations": { names::MOVES: value } });
+    executor
+        .merge::<RivvenCluster>(key.namespace, key.name, json!({ "metadata": metadata }))
+        .await?;
+    Ok(format!("recorded that {} replicas are moving", moves.len()))
 }
 
 async fn apply_object(

@@ -1,0 +1,110 @@
+//! The steps that change a volume claim.
+
+use chrono::{DateTime, SecondsFormat, Utc};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::{Patch, PatchParams};
+use rivven_fsm::cluster::{Restored, quantity};
+use serde_json::{Value, json};
+
+use super::races::ensure_size_not_requested;
+use crate::cluster::observe::ClusterView;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::pod::APPLICATION;
+use crate::k8s::write::error::StepResult;
+use crate::k8s::write::executor::Executor;
+use crate::names;
+
+/// Every request names the uid, so that it cannot change a newer claim of the same name.
+pub(super) struct Claim<'a> {
+    pub executor: &'a Executor,
+    pub cluster: ObjectKey<'a>,
+    pub name: &'a str,
+    pub uid: &'a str,
+}
+
+impl Claim<'_> {
+    pub(super) async fn release(&self, Restored { point, records }: &Restored) -> StepResult {
+        // The pod that reported the restore point and the count may be gone.
+        let what = if point.is_empty() {
+            "the records of the backup".to_owned()
+        } else {
+            format!("{records} records of the restore point {point}")
+        };
+        let done = format!("volume claim {} holds {what}", self.name);
+        self.annotate(names::RESTORING, None, done).await
+    }
+
+    pub(super) async fn adopt(&self) -> StepResult {
+        // Set all labels, because the watches select by them.
+        let mut labels = names::labels(self.cluster.name);
+        labels.insert(names::CLUSTER_UID.to_owned(), self.cluster.uid.to_owned());
+        let patch = json!({ "metadata": { "uid": self.uid, "labels": labels } });
+        let done = format!("volume claim {} adopted", self.name);
+        self.patch(patch, done).await
+    }
+
+    pub(super) async fn expand(&self, view: &ClusterView, bytes: u64) -> StepResult {
+        let (name, now) = (self.name, view.observation.seen_at);
+        ensure_size_not_requested(self.executor, self.cluster.namespace, view, name, bytes).await?;
+        let at = now.to_rfc3339_opts(SecondsFormat::Secs, true);
+        let mut patch = self.size_patch(bytes);
+        patch["metadata"]["annotations"] =
+            json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
+        let done = format!("{} requested for volume claim {name}", quantity(bytes));
+        self.patch(patch, done).await
+    }
+
+    pub(super) async fn try_expansion(&self, bytes: u64) -> StepResult {
+        let (namespace, name) = (self.cluster.namespace, self.name);
+        let api = self.executor.api::<PersistentVolumeClaim>(namespace);
+        let (dry, patch) = (PatchParams::default().dry_run(), self.size_patch(bytes));
+        api.patch(name, &dry, &Patch::Merge(patch)).await?;
+        Ok(format!("volume claim {name} may have {}", quantity(bytes)))
+    }
+
+    pub(super) async fn record_growth(&self, bytes: Option<u64>) -> StepResult {
+        let (name, value) = (self.name, bytes.map(|bytes| bytes.to_string()));
+        let size = bytes.map_or_else(|| "the size in the spec".to_owned(), quantity);
+        let done = format!("recorded on volume claim {name} that volumes have {size}");
+        self.annotate(names::GROWS_TO, value, done).await
+    }
+
+    pub(super) async fn record_empty(&self, since: Option<DateTime<Utc>>) -> StepResult {
+        let name = self.name;
+        let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
+        let done = format!("recorded on volume claim {name} whether its broker is empty");
+        self.annotate(names::EMPTY_SINCE, since, done).await
+    }
+
+    pub(super) async fn keep(&self) -> StepResult {
+        let name = self.name;
+        let patch = json!({ "metadata": { "uid": self.uid, "labels": { APPLICATION: null } } });
+        let done =
+            format!("volume claim {name} is kept, and no deployment tool tracks it any more");
+        self.patch(patch, done).await
+    }
+
+    pub(super) async fn delete(&self) -> StepResult {
+        self.executor
+            .delete::<PersistentVolumeClaim>(self.cluster.namespace, self.name, self.uid, None)
+            .await?;
+        Ok(format!("volume claim {} deleted", self.name))
+    }
+
+    fn size_patch(&self, bytes: u64) -> Value {
+        let resources = json!({ "requests": { "storage": quantity(bytes) } });
+        json!({ "metadata": { "uid": self.uid }, "spec": { "resources": resources } })
+    }
+
+    async fn annotate(&self, key: &str, value: Option<String>, done: String) -> StepResult {
+        let patch = json!({ "metadata": { "uid": self.uid, "annotations": { key: value } } });
+        self.patch(patch, done).await
+    }
+
+    async fn patch(&self, patch: Value, done: String) -> StepResult {
+        self.executor
+            .merge::<PersistentVolumeClaim>(self.cluster.namespace, self.name, patch)
+            .await?;
+        Ok(done)
+    }
+}

@@ -1,4 +1,4 @@
-# Tells Argo CD how healthy clusters, topics, connects, backups and restores are. Without it, Argo CD treats each as healthy as soon as it exists.
+# Tells Argo CD how healthy the operator's custom resources are. Without it, Argo CD treats each as healthy as soon as it exists.
 #
 #   kubectl patch configmap argocd-cm -n argocd --type merge --patch-file deploy/argocd/argocd-cm.yaml
 data:

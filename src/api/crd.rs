@@ -6,6 +6,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use kube::CustomResourceExt;
+use kube::core::{ApiResource, GroupVersionKind};
+use rivven_fsm::Kind;
 use serde_json::json;
 
 use super::backup::RivvenBackup;
@@ -15,16 +17,22 @@ use super::restore::RivvenRestore;
 use super::topic::RivvenTopic;
 use super::user::RivvenUser;
 
+/// Returns the group, version and plural under which the API server serves a kind.
+pub fn resource(kind: Kind) -> ApiResource {
+    let kind = GroupVersionKind::gvk("rivven.io", "v1alpha1", kind.as_str());
+    ApiResource::from_gvk(&kind)
+}
+
 /// Every CRD.
 pub fn crds() -> Vec<CustomResourceDefinition> {
-    let mut crds = vec![
-        RivvenBackup::crd(),
-        RivvenCluster::crd(),
-        RivvenConnect::crd(),
-        RivvenRestore::crd(),
-        RivvenTopic::crd(),
-        RivvenUser::crd(),
-    ];
+    let mut crds = Kind::ALL.map(|kind| match kind {
+        Kind::Backup => RivvenBackup::crd(),
+        Kind::Cluster => RivvenCluster::crd(),
+        Kind::Connect => RivvenConnect::crd(),
+        Kind::Restore => RivvenRestore::crd(),
+        Kind::Topic => RivvenTopic::crd(),
+        Kind::User => RivvenUser::crd(),
+    });
     for version in crds.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         if let Some(schema) = version
             .schema
@@ -36,7 +44,7 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
             default_status(schema);
         }
     }
-    crds
+    crds.into()
 }
 
 /// Defaults `observedGeneration` to -1, because tools treat an object without a status as

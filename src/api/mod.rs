@@ -25,7 +25,7 @@ pub use cluster::{
 };
 pub use common::{BlockedBy, ClusterRef, Phase};
 pub use connect::{RivvenConnect, RivvenConnectSpec, RivvenConnectStatus};
-pub use crd::{crd_file, crd_yaml, crds};
+pub use crd::{crd_file, crd_yaml, crds, resource};
 pub use metadata::InheritedMetadata;
 pub use pods::SecurityContextSpec;
 pub use restore::{RivvenRestore, RivvenRestoreSpec, RivvenRestoreStatus};

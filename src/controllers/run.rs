@@ -29,6 +29,7 @@ use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher::Event::{Apply, Delete, InitApply};
 use kube::{Client, Resource};
+use rivven_fsm::Kind;
 use tracing::debug;
 
 use super::triggers::{Triggers, topics_with_new_rules};
@@ -77,7 +78,7 @@ fn start(
     let (mut opened, mut owned) = (Vec::new(), Vec::new());
     for scope in scopes {
         let mut watches = Watches::new(client.clone(), &scope, &mut caches, &triggers);
-        let kinds = [
+        let kinds: [_; Kind::ALL.len()] = [
             kind(watches.custom(&mut caches.clusters), Starter::clusters),
             kind(watches.custom(&mut caches.topics), Starter::topics),
             kind(watches.custom(&mut caches.connects), Starter::dependents),

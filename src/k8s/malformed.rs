@@ -81,6 +81,8 @@ where
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
+    use rivven_fsm::Kind;
+
     use super::*;
     use crate::api::{
         RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
@@ -95,12 +97,16 @@ mod tests {
                 phase,
                 conditions: Vec::new(),
             };
-            recorded.stand_in::<RivvenCluster>().unwrap();
-            recorded.stand_in::<RivvenConnect>().unwrap();
-            recorded.stand_in::<RivvenBackup>().unwrap();
-            recorded.stand_in::<RivvenRestore>().unwrap();
-            recorded.stand_in::<RivvenTopic>().unwrap();
-            recorded.stand_in::<RivvenUser>().unwrap();
+            for kind in Kind::ALL {
+                match kind {
+                    Kind::Backup => drop(recorded.stand_in::<RivvenBackup>().unwrap()),
+                    Kind::Cluster => drop(recorded.stand_in::<RivvenCluster>().unwrap()),
+                    Kind::Connect => drop(recorded.stand_in::<RivvenConnect>().unwrap()),
+                    Kind::Restore => drop(recorded.stand_in::<RivvenRestore>().unwrap()),
+                    Kind::Topic => drop(recorded.stand_in::<RivvenTopic>().unwrap()),
+                    Kind::User => drop(recorded.stand_in::<RivvenUser>().unwrap()),
+                }
+            }
         }
     }
 }

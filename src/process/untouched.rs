@@ -6,15 +6,13 @@
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
-use kube::core::{ObjectList, Request};
+use kube::core::{DynamicObject, ObjectList, Request};
 use kube::{Client, Resource};
+use rivven_fsm::Kind;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
-};
-use crate::names;
+use crate::{api, names};
 
 /// The list limit per kind. With more objects, the new leader simply waits ten seconds.
 const MAX_OBJECTS: u32 = 20;
@@ -22,25 +20,16 @@ const MAX_OBJECTS: u32 = 20;
 /// Returns true if no operator has written to a custom resource in these namespaces (`None` means
 /// all). Returns false if a list fails.
 pub async fn untouched(client: Client, scopes: Vec<Option<String>>) -> bool {
-    let checks = scopes.iter().map(|scope| {
-        let (client, scope) = (&client, scope.as_deref());
-        async move {
-            tokio::join!(
-                are_new::<RivvenCluster>(client, scope),
-                are_new::<RivvenConnect>(client, scope),
-                are_new::<RivvenTopic>(client, scope),
-                are_new::<RivvenBackup>(client, scope),
-                are_new::<RivvenRestore>(client, scope),
-                are_new::<RivvenUser>(client, scope),
-            ) == (true, true, true, true, true, true)
-        }
-    });
+    let checks = scopes
+        .iter()
+        .flat_map(|scope| Kind::ALL.map(|kind| are_new(&client, kind, scope.as_deref())));
     join_all(checks).await.into_iter().all(|new| new)
 }
 
-async fn are_new<K: Resource<DynamicType = ()>>(client: &Client, scope: Option<&str>) -> bool {
+async fn are_new(client: &Client, kind: Kind, scope: Option<&str>) -> bool {
     let page = ListParams::default().limit(MAX_OBJECTS);
-    let Ok(request) = Request::new(K::url_path(&(), scope)).list(&page) else {
+    let path = DynamicObject::url_path(&api::resource(kind), scope);
+    let Ok(request) = Request::new(path).list(&page) else {
         return false;
     };
     match client.request::<ObjectList<Partial>>(request).await {

@@ -12,6 +12,7 @@ mod connect_config;
 mod connect_render;
 mod documents;
 mod imports;
+mod kinds;
 mod process_chart;
 mod process_cli;
 mod process_client;

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use rivven_fsm::Kind;
 
 use crate::k8s::pod::{APPLICATION, RESTARTED, REVISION};
 use crate::names;
@@ -111,12 +112,12 @@ fn is_managed(meta: &ObjectMeta) -> bool {
     let name = meta.name.as_deref().unwrap_or_default();
     controller(meta).is_some_and(|owner| {
         owner.api_version.starts_with(names::PREFIX)
-            && match owner.kind.as_str() {
-                "RivvenCluster" => names::is_of_cluster(&owner.name, name),
-                "RivvenConnect" => names::is_of_connect(&owner.name, name),
-                "RivvenBackup" => names::backup(&owner.name) == name,
-                "RivvenRestore" => names::publish(&owner.name) == name,
-                _ => false,
+            && match Kind::ALL.into_iter().find(|it| it.as_str() == owner.kind) {
+                Some(Kind::Cluster) => names::is_of_cluster(&owner.name, name),
+                Some(Kind::Connect) => names::is_of_connect(&owner.name, name),
+                Some(Kind::Backup) => names::backup(&owner.name) == name,
+                Some(Kind::Restore) => names::publish(&owner.name) == name,
+                Some(Kind::Topic | Kind::User) | None => false,
             }
     })
 }

@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kube::core::DeserializeGuard;
 use parking_lot::Mutex;
+use rivven_fsm::Kind;
 use serde_json::Value;
 
 use self::cache::AnyCache;
@@ -120,13 +121,14 @@ pub struct Caches {
 impl Caches {
     /// Returns the uids of the custom resources that own objects.
     pub(crate) fn owner_uids(&self) -> BTreeSet<String> {
-        let uids = [
-            self.clusters.uids(),
-            self.connects.uids(),
-            self.backups.uids(),
-            self.restores.uids(),
-            self.users.uids(),
-        ];
+        let uids = Kind::ALL.map(|kind| match kind {
+            Kind::Backup => self.backups.uids(),
+            Kind::Cluster => self.clusters.uids(),
+            Kind::Connect => self.connects.uids(),
+            Kind::Restore => self.restores.uids(),
+            Kind::User => self.users.uids(),
+            Kind::Topic => Vec::new(),
+        });
         uids.into_iter().flatten().collect()
     }
 

@@ -147,6 +147,7 @@ fn no_files_import_each_other() {
         "src",
         "crates/backup/src",
         "crates/client/src",
+        "crates/plugin/src",
         "crates/proxy/src",
         "crates/worker/src",
         "xtask/src",
@@ -157,6 +158,18 @@ fn no_files_import_each_other() {
             "{folder}: {cycles:?} import each other: move what they share to a module of its own"
         );
     }
+}
+
+#[test]
+fn no_commands_of_the_plugin_import_each_other() {
+    let command = |module: &Module| module.iter().take(1).cloned().collect::<Module>();
+    let mut commands = Imports::new();
+    for (module, targets) in imports_in("crates/plugin/src") {
+        let from = command(&module);
+        let others = targets.iter().map(command).filter(|to| *to != from);
+        commands.entry(from.clone()).or_default().extend(others);
+    }
+    assert_eq!(in_cycles(&commands), [""; 0]);
 }
 
 /// Checks the imports among the children of the module `parent`.

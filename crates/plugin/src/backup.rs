@@ -25,8 +25,6 @@ use crate::text::{age, plain, print, room, say, tables};
 const PACE: Duration = Duration::from_secs(1);
 /// How many seconds a finished Job of the plugin is kept, so that its log can be read.
 const KEPT: u32 = 24 * 3600;
-/// The annotation of a backup with the time of its last successful rehearsal.
-pub const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
 
 /// Which backup.
 #[derive(Clone, Debug, Args)]
@@ -69,18 +67,6 @@ pub async fn of_cluster(server: &Server, cluster: &str) -> Result<Vec<Value>, Er
         .await?;
     all.retain(|backup| backup["spec"]["clusterRef"]["name"] == cluster);
     Ok(all)
-}
-
-/// When a rehearsal of this backup last succeeded.
-pub fn last_rehearsal(backup: &Value) -> Option<DateTime<Utc>> {
-    // `kubectl replace` removes the annotation, but not the operator's copy in the status.
-    let times = [
-        &backup["metadata"]["annotations"][LAST_REHEARSAL],
-        &backup["status"]["lastRehearsal"],
-    ];
-    times
-        .into_iter()
-        .find_map(|time| time.as_str()?.parse().ok())
 }
 
 async fn get(server: &Server, name: &str) -> Result<Value, Error> {

@@ -17,6 +17,7 @@ use rivven_operator::names;
 use serde_json::Value;
 
 use crate::args::NameArgs;
+use crate::rehearsal::last_rehearsal;
 use crate::server::{Error, Server, Target, typed};
 use crate::text::{age, plain, print, width, wrapped};
 use crate::{backup, brokers};
@@ -409,7 +410,7 @@ fn recovery(seen: &Seen) -> Vec<Point> {
         .backups
         .iter()
         .any(|backup| backup["status"]["phase"] == "Ready");
-    let rehearsed = seen.backups.iter().filter_map(backup::last_rehearsal).max();
+    let rehearsed = seen.backups.iter().filter_map(last_rehearsal).max();
     vec![
         if seen.backups.is_empty() {
             Point::unseen(

@@ -17,6 +17,7 @@ mod proxy;
 mod raft;
 mod rebuild;
 mod refusals;
+mod rehearsal;
 mod rehearse;
 mod report;
 mod server;

@@ -19,10 +19,10 @@ use rivven_operator::broker::capabilities::without_restore;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::backup::{self, LAST_REHEARSAL};
+use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;
-use crate::{args, name};
+use crate::{args, backup, name};
 use objects::REHEARSAL_OF;
 use temporary::{Compared, Temporary, Verdict, report};
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::severity::{self, CLUSTER_STOPPED, STOPPED, Severity};
 use super::why::Why;
-use crate::backup::last_rehearsal;
+use crate::rehearsal::last_rehearsal;
 use crate::server::condition;
 use crate::text;
 

@@ -1,0 +1,19 @@
+//! The record that a rehearsal leaves on its backup.
+
+use chrono::{DateTime, Utc};
+use serde_json::Value;
+
+/// The annotation of a backup with the time of its last successful rehearsal.
+pub const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
+
+/// When a rehearsal of this backup last succeeded.
+pub fn last_rehearsal(backup: &Value) -> Option<DateTime<Utc>> {
+    // `kubectl replace` removes the annotation, but not the operator's copy in the status.
+    let times = [
+        &backup["metadata"]["annotations"][LAST_REHEARSAL],
+        &backup["status"]["lastRehearsal"],
+    ];
+    times
+        .into_iter()
+        .find_map(|time| time.as_str()?.parse().ok())
+}

@@ -4,14 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::join_all;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{GetParams, ListParams, Patch, PatchParams};
-use kube::core::{Request, Resource};
+use kube::core::{DynamicObject, Request, Resource};
 use kube::{Api, Client, ResourceExt};
-use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
+use rivven_fsm::Kind;
+use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, resource};
 use rivven_operator::k8s::caches::shallow::Shallow;
 use rivven_operator::names;
 use serde::Deserialize;
@@ -23,6 +25,14 @@ use crate::{kubeconfig, name};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The maximum number of clusters that an error message lists.
 const NAMED: usize = 10;
+/// The kinds that refer to a cluster, in the order in which they are shown.
+pub const DEPENDENTS: [Kind; Kind::ALL.len() - 1] = [
+    Kind::Topic,
+    Kind::Connect,
+    Kind::Backup,
+    Kind::Restore,
+    Kind::User,
+];
 
 /// Which API server, and which namespace. The flags are kubectl's.
 #[derive(Clone, Debug, Default, Args)]
@@ -197,6 +207,18 @@ impl Server {
         params: &ListParams,
     ) -> Result<Vec<Value>, kube::Error> {
         self.list_at(&K::url_path(&(), namespace), params).await
+    }
+
+    /// Lists each of [`DEPENDENTS`].
+    pub async fn dependents(
+        &self,
+        namespace: Option<&str>,
+    ) -> Vec<(Kind, Result<Vec<Value>, kube::Error>)> {
+        let lists = DEPENDENTS.map(|kind| async move {
+            let path = DynamicObject::url_path(&resource(kind), namespace);
+            (kind, self.list_at(&path, &ListParams::default()).await)
+        });
+        join_all(lists).await
     }
 
     /// Like [`Self::list`], with the URL path of the kind.

@@ -6,11 +6,10 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Event, Pod};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::Resource;
 use kube::api::{Api, ListParams, LogParams};
-use kube::{CustomResourceExt, Resource};
-use rivven_operator::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
-};
+use rivven_fsm::Kind;
+use rivven_operator::api::resource;
 use rivven_operator::names;
 use serde_json::Value;
 
@@ -46,7 +45,7 @@ const AT_ONCE: usize = 8;
 #[derive(Debug, Default)]
 pub struct Found {
     /// The objects, by kind.
-    pub objects: BTreeMap<&'static str, Vec<Value>>,
+    pub objects: BTreeMap<String, Vec<Value>>,
     /// The Events of these objects.
     pub events: Vec<Value>,
     /// The logs, by pod and container.
@@ -71,24 +70,15 @@ pub async fn collect(server: &Server, name: Option<&str>, tail: i64) -> Result<F
     let namespace = server.namespace.as_str();
     let clusters = server.clusters(Some(namespace), name).await?;
     let names = names_of(&clusters);
-    found.objects.insert("rivvenclusters", clusters);
+    found.objects.insert("rivvenclusters".to_owned(), clusters);
     let all = ListParams::default();
-    let (topics, connects, backups, restores, users) = tokio::join!(
-        server.list::<RivvenTopic>(Some(namespace), &all),
-        server.list::<RivvenConnect>(Some(namespace), &all),
-        server.list::<RivvenBackup>(Some(namespace), &all),
-        server.list::<RivvenRestore>(Some(namespace), &all),
-        server.list::<RivvenUser>(Some(namespace), &all),
-    );
     let refers = |object: &Value| {
         let to = &object["spec"]["clusterRef"];
         to["namespace"].as_str().is_none_or(|to| to == namespace) && is_one(&to["name"], &names)
     };
-    found.keep("rivventopics", topics, refers);
-    found.keep("rivvenconnects", connects, refers);
-    found.keep("rivvenbackups", backups, refers);
-    found.keep("rivvenrestores", restores, refers);
-    found.keep("rivvenusers", users, refers);
+    for (kind, list) in server.dependents(Some(namespace)).await {
+        found.keep(&resource(kind).plural, list, refers);
+    }
     let [connects, backups, restores] =
         ["rivvenconnects", "rivvenbackups", "rivvenrestores"].map(|kind| names_of(found.of(kind)));
 
@@ -152,7 +142,7 @@ impl Found {
     /// Stores the objects that belong in the report, or records why they could not be listed.
     fn keep(
         &mut self,
-        kind: &'static str,
+        kind: &str,
         read: Result<Vec<Value>, kube::Error>,
         belongs: impl Fn(&Value) -> bool,
     ) {
@@ -160,7 +150,7 @@ impl Found {
             Ok(objects) => {
                 let objects: Vec<Value> = objects.into_iter().filter(belongs).collect();
                 if !objects.is_empty() {
-                    self.objects.insert(kind, objects);
+                    self.objects.insert(kind.to_owned(), objects);
                 }
             }
             // This Kubernetes has no such kind.
@@ -178,14 +168,9 @@ impl Found {
                 .filter(|name| crate::name::is_valid(name))
                 .collect()
         };
-        let definitions = [
-            RivvenBackup::crd_name(),
-            RivvenCluster::crd_name(),
-            RivvenConnect::crd_name(),
-            RivvenRestore::crd_name(),
-            RivvenUser::crd_name(),
-            RivvenTopic::crd_name(),
-        ];
+        let definitions = Kind::ALL
+            .map(resource)
+            .map(|it| format!("{}.{}", it.plural, it.group));
         let all = [
             (
                 "nodes",
@@ -200,7 +185,7 @@ impl Found {
             (
                 "customresourcedefinitions",
                 CustomResourceDefinition::url_path(&(), None),
-                definitions.map(str::to_owned).into(),
+                definitions.into(),
             ),
         ];
         for (kind, path, names) in all {

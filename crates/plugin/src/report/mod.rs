@@ -11,9 +11,10 @@ use std::process::ExitCode;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use clap::Args;
+use rivven_operator::api::resource;
 use serde_json::Value;
 
-use crate::server::{Error, Server, Target};
+use crate::server::{DEPENDENTS, Error, Server, Target};
 use crate::status::overview::{Operator, Overview};
 use crate::status::screen::draw;
 use crate::text::{count, plain, print, width, wrapped};
@@ -166,14 +167,7 @@ password that looks like an ordinary word is recognized only by its key or its p
 
 /// What `kubectl rivven status` shows.
 fn status(found: &Found, now: DateTime<Utc>) -> String {
-    let dependents = [
-        "rivventopics",
-        "rivvenconnects",
-        "rivvenbackups",
-        "rivvenrestores",
-        "rivvenusers",
-    ]
-    .map(|kind| found.of(kind));
+    let dependents = DEPENDENTS.map(|kind| found.of(&resource(kind).plural));
     let operator = if found.operator().is_empty() {
         Operator::Unknown
     } else {

@@ -14,9 +14,8 @@ use chrono::Utc;
 use clap::{Args, ValueEnum};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
-use rivven_operator::api::{RivvenBackup, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser};
+use rivven_fsm::Kind;
 use rivven_operator::names;
-use serde_json::Value;
 
 use crate::server::{Error, Server, Target};
 use crate::text;
@@ -119,29 +118,21 @@ async fn look(
     namespace: Option<&str>,
     name: Option<&str>,
 ) -> Result<Overview, Error> {
-    let all = ListParams::default();
-    let (clusters, topics, connects, backups, restores, users, operator) = tokio::join!(
+    let (clusters, found, operator) = tokio::join!(
         server.clusters(namespace, name),
-        server.list::<RivvenTopic>(namespace, &all),
-        server.list::<RivvenConnect>(namespace, &all),
-        server.list::<RivvenBackup>(namespace, &all),
-        server.list::<RivvenRestore>(namespace, &all),
-        server.list::<RivvenUser>(namespace, &all),
+        server.dependents(namespace),
         operator(server),
     );
-    // An older operator has no CRD for these kinds, and its RBAC roles do not cover them.
-    let recent = |found: Result<Vec<Value>, kube::Error>| match found {
-        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(Vec::new()),
-        found => found,
-    };
-    let (backups, restores) = (recent(backups)?, recent(restores)?);
-    let dependents = [
-        &topics?[..],
-        &connects?,
-        &backups,
-        &restores,
-        &recent(users)?,
-    ];
+    let mut lists = Vec::new();
+    for (kind, list) in found {
+        // An older operator has no CRD for the other kinds, and its RBAC roles do not cover them.
+        let is_required = matches!(kind, Kind::Topic | Kind::Connect);
+        lists.push(match list {
+            Err(kube::Error::Api(it)) if !is_required && matches!(it.code, 403 | 404) => Vec::new(),
+            list => list?,
+        });
+    }
+    let dependents = std::array::from_fn(|index| lists[index].as_slice());
     let mut overview = Overview::of(operator, &clusters?, dependents);
     if name.is_some() {
         overview.others.clear();

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::severity::{self, CLUSTER_STOPPED, STOPPED, Severity};
 use super::why::Why;
 use crate::rehearsal::last_rehearsal;
-use crate::server::condition;
+use crate::server::{DEPENDENTS, condition};
 use crate::text;
 
 /// The command's result.
@@ -222,18 +222,9 @@ pub struct Dependent {
 
 impl Overview {
     /// The clusters, and the topics, connects, backups, restores and users that refer to them.
-    pub fn of(
-        operator: Operator,
-        clusters: &[Value],
-        [topics, connects, backups, restores, users]: [&[Value]; 5],
-    ) -> Self {
-        let mut dependents = [
-            by_cluster("RivvenTopic", topics),
-            by_cluster("RivvenConnect", connects),
-            by_cluster("RivvenBackup", backups),
-            by_cluster("RivvenRestore", restores),
-            by_cluster("RivvenUser", users),
-        ];
+    pub fn of(operator: Operator, clusters: &[Value], lists: [&[Value]; DEPENDENTS.len()]) -> Self {
+        let mut dependents: [_; DEPENDENTS.len()] =
+            std::array::from_fn(|index| by_cluster(DEPENDENTS[index].as_str(), lists[index]));
         let mut clusters: Vec<Cluster> = clusters
             .iter()
             .map(|object| {

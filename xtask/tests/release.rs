@@ -300,24 +300,39 @@ fn the_dockerfile_names_the_pinned_compiler() {
 
 #[test]
 fn published_crates_can_be_packaged() {
-    let mut package = Command::new("cargo");
-    package
-        .args([
-            "package",
-            "--locked",
-            "--no-verify",
-            "--allow-dirty",
-            "--target-dir",
-        ])
-        .arg(new("package"));
-    for name in [
-        "rivven-broker-client",
-        "rivven-fsm",
-        "rivven-listener",
-        "rivven-operator",
-        "kubectl-rivven",
-    ] {
-        package.args(["--package", name]);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let cargo = |arguments: &str| {
+        let mut cargo = Command::new("cargo");
+        cargo.current_dir(root).args(arguments.split(' '));
+        cargo
+    };
+    let metadata = printed(&mut cargo("metadata --quiet --no-deps --format-version 1"));
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let mut shipped = Vec::new();
+    for package in metadata["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let is_in = |folder| manifest.starts_with(root.join(folder));
+        let is_shipped = !is_in("tests") && !is_in("xtask");
+        assert_eq!(package["publish"].is_null(), is_shipped, "{name}");
+        shipped.extend(is_shipped.then_some(name));
     }
-    printed(package.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()));
+
+    let out = new("package");
+    // Cargo writes no lock file for a crate that depends on an unpublished one, as test crates do.
+    for crates in [
+        "--workspace --exclude-lockfile",
+        &format!("-p {}", shipped.join(" -p ")),
+    ] {
+        let package = format!("package {crates} --locked --no-verify --allow-dirty --target-dir");
+        printed(cargo(&package).arg(&out));
+    }
+    let license = fs::read_to_string(root.join("LICENSE")).unwrap();
+    for name in shipped {
+        let mut tar = Command::new("tar");
+        tar.arg("-xOzf")
+            .arg(out.join(format!("package/{name}-{VERSION}.crate")))
+            .arg(format!("{name}-{VERSION}/LICENSE"));
+        assert_eq!(printed(&mut tar), license, "{name}");
+    }
 }

@@ -1,0 +1,159 @@
+//! Observes the restore of a backup to a new volume: for `restoreFrom`, or for a rebuild.
+
+mod result;
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::Stage;
+use rivven_fsm::cluster::{self as fsm, Object, Presence};
+use serde_json::Value;
+
+use self::result::JobResult;
+use super::admission::Chosen;
+use super::desired::Desired;
+use super::live::{cached_object, live_object};
+use super::objects::Separate;
+use super::stored::Stored;
+use crate::api::backup::RestoreFrom;
+use crate::cluster::render;
+use crate::k8s::caches::Caches;
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
+use crate::k8s::pod;
+use crate::names;
+use crate::observer::Observer;
+
+/// The progress of the restore, and the volume claim to create.
+#[derive(Default)]
+pub(super) struct Restoring {
+    pub(super) restore: Option<fsm::Restore>,
+    pub(super) volume: Option<Value>,
+    /// What a completed restore or rebuild could not bring back.
+    pub(super) lost: Option<String>,
+}
+
+/// Observes the restore while no StatefulSet exists, and compares its Job.
+pub(super) async fn observe_restore_job(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    chosen: &Chosen,
+    rebuild_from: Option<&RestoreFrom>,
+    input: &render::Input<'_>,
+    desired: &Desired,
+) -> Result<(Restoring, Separate), ObserveError> {
+    let key = stored.key;
+    let name = names::claim(key.name, 0);
+    let cached = observer.caches.claims.get(key.namespace, &name);
+    let is_lost = stored.rebuild != Stage::Off
+        && cached
+            .as_ref()
+            .is_some_and(|claim| claim.metadata.deletion_timestamp.is_some());
+    if (stored.stateful_set.is_some() && !is_lost) || !stored.has_finalizer() {
+        return Ok(Default::default());
+    }
+    let Some(set) = desired
+        .objects
+        .get(&Object::StatefulSet)
+        .filter(|_| !is_lost)
+    else {
+        // The Job keeps its volume in use, which would also block the cluster's deletion.
+        let live = cached_object(&observer.caches, key, Object::RestoreJob);
+        let presence = live
+            .as_ref()
+            .and_then(|job| compare_job(None, Some(job), key.uid));
+        let job = Separate {
+            desired: None,
+            presence,
+            live,
+        };
+        return Ok((Restoring::default(), job));
+    };
+    let claim = match cached {
+        Some(cached) => Some(cached.as_ref().clone()),
+        // Nothing is restored, and `volumes` looks for a foreign claim.
+        None if stored.is_first_attempt => None,
+        None => {
+            observer
+                .reader
+                .get::<PersistentVolumeClaim>(key.namespace, &name)
+                .await?
+        }
+    };
+    let spec = chosen.spec(stored);
+    let from = stored
+        .rebuild
+        .source(spec.restore_from.as_ref(), rebuild_from);
+    let hash = from.map(|from| render::restore::fingerprint(from, set));
+    let recorded = claim
+        .as_ref()
+        .and_then(|claim| claim.annotations().get(names::RESTORING));
+    let Some(restore) = fsm::Restore::of(hash.as_ref(), claim.is_some(), recorded) else {
+        return Ok(Default::default());
+    };
+    let input = render::Input { spec, ..*input };
+    let is_writing = matches!(restore, fsm::Restore::Writing { .. });
+    let image = observer
+        .settings
+        .backup_image
+        .as_deref()
+        .unwrap_or_default();
+    let job = from.zip(claim.filter(|_| is_writing)).map(|(from, claim)| {
+        let uid = claim.uid().unwrap_or_default();
+        render::restore::job_at(stored.rebuild, &input, from, set, &uid, image)
+    });
+    let volume =
+        hash.map(|hash| render::restore::growing_volume(&input, set, &hash, chosen.storage_bytes));
+    let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
+    let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
+    let (restore, result) = match (&presence, &live) {
+        (Some(Presence::Current), Some(live)) => {
+            restore_progress(&observer.caches, key.namespace, live)
+        }
+        _ => (restore, None),
+    };
+    let restoring = Restoring {
+        restore: Some(restore),
+        volume,
+        lost: result.and_then(|result| result.describe_missing(stored.rebuild)),
+    };
+    Ok((
+        restoring,
+        Separate {
+            desired: job,
+            presence,
+            live,
+        },
+    ))
+}
+
+fn restore_progress(
+    caches: &Caches,
+    namespace: &str,
+    job: &Value,
+) -> (fsm::Restore, Option<JobResult>) {
+    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let (mut done, mut failed, mut running) = (None, None, None);
+    for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
+        match outcome(&attempt) {
+            Attempt::Succeeded(end) => {
+                done = Some(JobResult::parse(end.message.as_deref().unwrap_or_default()));
+            }
+            Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),
+            Attempt::Running => running = Some(Box::new(pod::facts(&attempt))),
+            Attempt::Disrupted => {}
+        }
+    }
+    // Somebody may have deleted its pod.
+    let result = done.or_else(|| is_complete(job).then(JobResult::default));
+    let done = result.as_ref().map(JobResult::restored);
+    (
+        fsm::Restore::Writing {
+            done,
+            failed,
+            running,
+        },
+        result,
+    )
+}

@@ -19,6 +19,7 @@ mod compat;
 pub mod connect;
 pub mod decision;
 mod execution;
+mod facts;
 pub mod guard;
 pub mod pattern;
 pub mod phase;

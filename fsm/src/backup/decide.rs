@@ -8,12 +8,11 @@ use chrono::{DateTime, Utc};
 use super::guards::GUARDS;
 use super::observation::{Object, Observation, Success};
 use super::step::Step;
-use crate::cluster::{Presence, attempts};
 use crate::decision::{ConditionType, Decision};
+use crate::facts::{Cluster, Presence, attempts};
 use crate::guard::{Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::topic::Cluster;
 
 /// How long after its scheduled time a backup may start. After that, Kubernetes skips the run.
 pub const LATEST_START: Duration = Duration::from_hours(1);

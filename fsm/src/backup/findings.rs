@@ -9,9 +9,8 @@ use super::losses::degrade;
 use super::missed::Missed;
 use super::observation::Observation;
 use super::step::Step;
-use crate::cluster::facts::Pod;
-use crate::cluster::facts::diagnosis::pod_fault;
 use crate::decision::Decision;
+use crate::facts::{Pod, pod_fault};
 use crate::reason::{Cause, Reason};
 use crate::warning::Warning;
 

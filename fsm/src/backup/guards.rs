@@ -1,7 +1,7 @@
 //! The guards on a backup's spec. While a guard refuses the spec, existing objects keep running.
 
 use super::observation::{Object, Observation};
-use crate::cluster::{Prerequisite, Presence};
+use crate::facts::{Prerequisite, Presence};
 use crate::guard::{Guard, list};
 use crate::reason::Reason;
 

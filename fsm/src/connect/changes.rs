@@ -6,9 +6,8 @@ use super::observation::{Object, Observation, Worker};
 use super::placement::is_job;
 use super::step::Step;
 use super::topics::NewTopic;
-use crate::cluster::Presence;
-use crate::topic::Cluster;
-use crate::topic::placement::{assign, first_broker};
+use crate::facts::placement::{assign, first_broker};
+use crate::facts::{Cluster, Presence};
 
 /// A step and its name in messages.
 pub type Change = (Step, String);

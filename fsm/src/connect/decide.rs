@@ -12,10 +12,10 @@ use super::placement::is_job;
 use super::state::{ConnectorState, State, states};
 use super::workers::{blocked_by, fault};
 use crate::decision::{Blocked, ConditionStatus, ConditionType, Decision};
+use crate::facts::Cluster;
 use crate::guard::{self, Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::topic::Cluster;
 
 #[doc(hidden)]
 pub use super::guards::GUARDS;

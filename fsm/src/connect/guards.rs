@@ -2,7 +2,7 @@
 //! and blocks only that connector.
 
 use super::observation::{Object, Observation};
-use crate::cluster::{Prerequisite, Presence};
+use crate::facts::{Prerequisite, Presence};
 use crate::guard::{Guard, list};
 use crate::reason::Reason;
 

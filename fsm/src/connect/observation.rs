@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, Utc};
 
 use super::placement::{Placement, is_job};
-use crate::cluster::{Pod, Prerequisite, Presence};
+use crate::facts::{Cluster, Pod, Prerequisite, Presence};
 use crate::phase::Phase;
 use crate::reason::Cause;
-use crate::topic::Cluster;
 
 #[doc(hidden)]
 pub use super::connector::Connector;

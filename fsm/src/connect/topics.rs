@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::RejectedRequest;
+use crate::facts::RejectedRequest;
+pub use crate::facts::is_checkpoint;
 use crate::pattern::matches;
 use crate::reason::{Cause, Reason};
 
@@ -38,12 +39,6 @@ pub struct TopicRules<'a> {
 pub struct Asked {
     pub partitions: Option<u32>,
     pub replication: Option<u32>,
-}
-
-/// Whether `rivven-worker` stores the position of a CDC source in this topic. Patterns do not match such
-/// a topic, and its records do not expire.
-pub fn is_checkpoint(topic: &str) -> bool {
-    topic.starts_with("rivven-connect-state.")
 }
 
 impl TopicRules<'_> {

@@ -4,9 +4,8 @@ use chrono::{DateTime, Utc};
 
 use super::observation::{Object, Observation, Worker};
 use super::placement::{Waiting, is_job};
-use crate::cluster::Presence;
-use crate::cluster::diagnosis::pod_fault;
 use crate::decision::Blocked;
+use crate::facts::{Presence, pod_fault};
 use crate::reason::{Cause, Reason};
 
 /// A fault of a worker that does not resolve by itself.

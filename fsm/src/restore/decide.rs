@@ -7,12 +7,11 @@ use chrono::{DateTime, Utc};
 use super::guards::GUARDS;
 use super::observation::{Observation, Outcome};
 use super::step::Step;
-use crate::cluster::{Presence, attempts};
 use crate::decision::{ConditionType, Decision};
+use crate::facts::{Cluster, Presence, attempts};
 use crate::guard::{Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::topic::Cluster;
 
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);

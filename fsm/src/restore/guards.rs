@@ -1,7 +1,7 @@
 //! The guards on a restore. They do not stop an existing Job.
 
 use super::observation::Observation;
-use crate::cluster::{Prerequisite, Presence};
+use crate::facts::{Prerequisite, Presence};
 use crate::guard::{Guard, list};
 use crate::reason::Reason;
 

@@ -3,9 +3,8 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Pod, Prerequisite, Presence};
+use crate::facts::{Cluster, Pod, Prerequisite, Presence};
 use crate::phase::Phase;
-use crate::topic::Cluster;
 
 /// The parts of the spec that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

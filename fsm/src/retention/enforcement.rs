@@ -1,8 +1,8 @@
 //! The condition `RetentionEnforced`.
 
 use super::kept::Scope;
-use crate::cluster::quantity;
 use crate::decision::{ConditionType, Decision};
+use crate::facts::quantity;
 use crate::reason::Reason;
 
 /// The state of retention on a cluster whose brokers do not enforce it themselves.

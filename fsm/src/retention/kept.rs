@@ -112,7 +112,7 @@ pub fn kept(topic: &str, owner: Owner<'_>, scope: Scope, default: Kept) -> Kept 
     };
     // Keep internal topics, checkpoints and compacted topics: the newest record of a key may be old.
     if topic.starts_with('_')
-        || crate::connect::topics::is_checkpoint(topic)
+        || crate::facts::is_checkpoint(topic)
         || config
             .get("cleanup.policy")
             .is_none_or(|policy| !policy.contains("delete"))

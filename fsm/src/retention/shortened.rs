@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::aged::Millis;
 use super::kept::{Kept, NO_LIMIT};
-use crate::cluster::quantity;
+use crate::facts::quantity;
 use crate::reason::Reason;
 
 /// A topic whose retention limits were lowered.

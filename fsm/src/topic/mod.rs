@@ -5,9 +5,9 @@ pub mod decide;
 mod deletion;
 pub mod guards;
 pub mod observation;
-pub mod placement;
 mod step;
 
+pub use crate::facts::placement;
 pub use decide::{decide, is_passing, step_failed};
 pub use deletion::RELEASE_AFTER;
 pub use observation::*;

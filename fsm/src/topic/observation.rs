@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 
+pub use crate::facts::Cluster;
 use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
 
 #[doc(hidden)]
 pub use crate::compat::topic_observation::*;
@@ -21,74 +21,6 @@ pub struct RequestedSpec {
     pub config: BTreeMap<String, String>,
     /// Validation errors of the spec, each as `field: problem and remedy`.
     pub problems: Vec<String>,
-}
-
-/// The cluster that a topic or a RivvenConnect refers to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cluster {
-    Missing,
-    /// The cluster's namespace cannot be read.
-    Unknown {
-        why: String,
-    },
-    /// The cluster is in another namespace and does not allow this object's namespace.
-    NotAllowed,
-    Terminating,
-    /// The cluster is not Ready, so the operator sends no requests to its brokers.
-    NotReady {
-        uid: String,
-        phase: Phase,
-    },
-    /// The cluster is Ready, or waits only until a broker may restart.
-    Ready {
-        uid: String,
-        replicates: bool,
-        brokers: u32,
-    },
-    /// The cluster's `spec.stopped` is set.
-    Stopped {
-        uid: String,
-    },
-}
-
-impl Cluster {
-    /// The phase of an object that waits for this cluster. A stopped cluster is not a fault.
-    pub(crate) const fn waiting_phase(&self, recorded: Option<Phase>) -> Phase {
-        match self {
-            Self::Stopped { .. } => Phase::Pending,
-            _ => Phase::waiting(recorded),
-        }
-    }
-
-    /// Describes the cluster's state as a cause. Unless it is Ready, the `referring` objects wait for it.
-    pub fn standing(&self, referring: &str) -> Cause {
-        let (reason, message) = match self {
-            Self::Missing => (
-                Reason::ClusterNotFound,
-                "the cluster that clusterRef names does not exist".to_owned(),
-            ),
-            Self::Unknown { why } => (
-                Reason::Unreadable,
-                format!("whether the cluster exists is not known: {why}"),
-            ),
-            Self::NotAllowed => (
-                Reason::NamespaceNotAllowed,
-                format!(
-                    "the cluster does not allow {referring} from this namespace (spec.allowedNamespaces)"
-                ),
-            ),
-            Self::Terminating => (
-                Reason::ClusterTerminating,
-                "the cluster is being deleted".to_owned(),
-            ),
-            Self::NotReady { phase, .. } => {
-                (Reason::ClusterNotReady, format!("the cluster is {phase}"))
-            }
-            Self::Stopped { .. } => (Reason::ClusterStopped, "the cluster is stopped".to_owned()),
-            Self::Ready { .. } => (Reason::AsWanted, "the cluster is Ready".to_owned()),
-        };
-        Cause::new(reason, message)
-    }
 }
 
 /// What the broker reported about the topic. An unknown topic never counts as absent.

@@ -6,12 +6,11 @@ use chrono::{DateTime, SecondsFormat, Utc};
 
 use super::observation::{Observation, Rotation};
 use crate::access::Confirmation;
-use crate::cluster::Presence;
 use crate::decision::{ConditionType, Decision};
+use crate::facts::{Cluster, Presence};
 use crate::guard::joined;
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::topic::Cluster;
 
 /// The requeue delay while the user waits for something that no watch reports.
 const RETRY: Duration = Duration::from_secs(10);

@@ -3,10 +3,9 @@
 use chrono::{DateTime, Utc};
 
 use crate::access::Confirmation;
-use crate::cluster::Presence;
+use crate::facts::{Cluster, Presence};
 use crate::phase::Phase;
 use crate::reason::Cause;
-use crate::topic::Cluster;
 
 /// How far a change of the password is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,11 +16,33 @@ const FLOORS: &[&str] = &[
     "pattern",
     "schedule",
     "window",
-    // The observed state.
+    // What several kinds share.
+    "facts/checkpoint",
+    "facts/cluster",
+    "facts/placement",
+    "facts/presence",
+    "facts/volume",
+    "facts/pod",
+    "facts/pod_fault",
+    "facts/attempts",
+    "facts",
+    "retention/aged",
+    "retention/kept",
+    "retention/permission",
+    "retention/count",
+    "retention/undelivered",
+    "retention/holds",
+    "retention/tail",
+    "retention/sizes",
+    "retention/enforcement",
+    "retention/shortened",
+    "retention/memory",
+    "retention/schedule",
+    "retention/samples",
+    "retention",
+    // The observed state of a cluster.
     "cluster/facts/spec",
     "cluster/facts/objects",
-    "cluster/facts/volume",
-    "cluster/facts/pod",
     "cluster/facts/partitions",
     "cluster/facts/broker",
     "cluster/facts/restore",
@@ -30,7 +52,6 @@ const FLOORS: &[&str] = &[
     "cluster/facts/observation",
     "cluster/facts/members",
     "cluster/facts/diagnosis",
-    "cluster/facts/attempts",
     "cluster/facts",
     // The possible steps, and the choice of the spec to apply.
     "cluster/step",
@@ -83,7 +104,6 @@ const FLOORS: &[&str] = &[
     "cluster/decide",
     "cluster",
     "topic/observation",
-    "topic/placement",
     "topic/step",
     "topic/guards",
     "topic/deletion",
@@ -122,20 +142,6 @@ const FLOORS: &[&str] = &[
     "user/observation",
     "user/decide",
     "user",
-    "retention/aged",
-    "retention/kept",
-    "retention/permission",
-    "retention/count",
-    "retention/undelivered",
-    "retention/holds",
-    "retention/tail",
-    "retention/sizes",
-    "retention/enforcement",
-    "retention/shortened",
-    "retention/memory",
-    "retention/schedule",
-    "retention/samples",
-    "retention",
     "execution",
     "compat",
     "lib",
@@ -233,12 +239,12 @@ fn modules_import_only_from_lower_layers() {
 fn an_import_from_a_higher_layer_is_detected() {
     let found = |module, source: &str| !imports_that_point_up(module, source).is_empty();
     assert!(found(
-        "cluster/facts/pod",
+        "cluster/facts/broker",
         "use crate::cluster::plan::Plan;"
     ));
-    assert!(found("cluster/facts/pod", "use super::Observation;"));
+    assert!(found("cluster/facts/broker", "use super::Observation;"));
     assert!(found(
-        "cluster/facts/pod",
+        "cluster/facts/broker",
         "    let plan = super::super::plan::rollout::plan(observed);"
     ));
     assert!(found(
@@ -258,4 +264,20 @@ fn an_import_from_a_higher_layer_is_detected() {
         "connect",
         "pub use decide::decide;\n#[cfg(test)]\nuse super::retention;"
     ));
+}
+
+#[test]
+fn no_kind_imports_another() {
+    const KINDS: [&str; 6] = ["backup", "cluster", "connect", "restore", "topic", "user"];
+    for kind in KINDS {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(kind);
+        for (module, source) in modules(&folder, kind) {
+            for other in KINDS.into_iter().filter(|other| *other != kind) {
+                assert!(
+                    !source.contains(&format!("crate::{other}")),
+                    "{module} imports from {other}: move what both need to facts/"
+                );
+            }
+        }
+    }
 }

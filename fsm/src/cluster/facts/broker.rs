@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::pod::{MissingPod, Pod};
-use super::volume::Claim;
+use crate::facts::pod::{MissingPod, Pod};
+use crate::facts::volume::Claim;
 
 /// A broker's response to the operator's query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! The observed state of a cluster as plain values, with queries such as: is this broker available,
 //! which broker leads, which partitions are out of sync. Unknown never counts as "yes".
 
-pub mod attempts;
 pub mod broker;
 pub mod canary;
 pub mod diagnosis;
@@ -10,12 +9,11 @@ pub mod objects;
 pub mod observation;
 mod operations;
 pub mod partitions;
-pub mod pod;
 pub mod rebuild;
 pub mod restore;
 pub mod spec;
-pub mod volume;
 
+pub use crate::facts::{attempts, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
 pub use objects::{Certificate, Object, Outdated, Prerequisite, Presence, StatefulSet};
 pub use observation::{Deletion, Observation};

@@ -9,7 +9,7 @@ use super::objects::{Certificate, Object, Presence, StatefulSet};
 use super::partitions::{Move, Partition, Partitions};
 use super::restore::Restore;
 use super::spec::{Admission, AutoExpand, Capabilities, Exposure, ReclaimPolicy};
-use super::volume::Claim;
+use crate::facts::volume::Claim;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 use crate::window::Window;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::pod::Pod;
 use super::rebuild::Rebuild;
 use crate::certificate::Validity;
+use crate::facts::pod::Pod;
 
 /// The state of operations such as a stop, a rebuild or a pod resize. By default none is active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

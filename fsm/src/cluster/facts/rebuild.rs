@@ -5,7 +5,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::volume::Claim;
+use crate::facts::volume::Claim;
 
 /// The name of a volume that does not exist. A StatefulSet recreates a deleted claim at once. With this
 /// name in the template, the new claim is a placeholder that never binds, so no empty broker starts.

@@ -1,6 +1,6 @@
 //! The restore of a backup to the volume of a new cluster.
 
-use super::pod::Pod;
+use crate::facts::pod::Pod;
 
 /// The state of the restore to the first broker's volume. No broker starts until it is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]

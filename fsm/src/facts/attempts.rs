@@ -2,8 +2,8 @@
 
 use chrono::{DateTime, Utc};
 
-use super::diagnosis::pod_fault;
 use super::pod::{Container, Pod};
+use super::pod_fault::pod_fault;
 use crate::reason::{Cause, Reason};
 
 /// The exit code of `rivven-backup` when the archive belongs to another cluster.

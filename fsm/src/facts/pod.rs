@@ -1,4 +1,4 @@
-//! The pod of a broker, as the kubelet and the scheduler report it.
+//! The pod of a broker, a worker or a Job, as the kubelet and the scheduler report it.
 
 use std::time::Duration;
 

@@ -1,0 +1,17 @@
+//! Facts that several kinds share. Each kind re-exports those that its observation contains.
+
+pub mod attempts;
+mod checkpoint;
+mod cluster;
+pub mod placement;
+pub mod pod;
+pub mod pod_fault;
+pub mod presence;
+pub mod volume;
+
+pub use checkpoint::is_checkpoint;
+pub use cluster::Cluster;
+pub use pod::Pod;
+pub use pod_fault::pod_fault;
+pub use presence::{Prerequisite, Presence};
+pub use volume::{RejectedRequest, quantity};

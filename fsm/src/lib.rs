@@ -1,11 +1,10 @@
 //! The pure core of the Rivven operator.
 //!
-//! An `Observation` goes in, and a [`Decision`] comes out. Nothing here uses Kubernetes, a socket, a
+//! A kind's `Input` goes in, and a [`Decision`] comes out. Nothing here uses Kubernetes, a socket, a
 //! clock or a random number; `now` is an argument. The operator runs the [`Decision::steps`] in order,
 //! and the next observation shows whether they took effect.
 //!
-//! `tests/all/floors.rs` lists the modules in dependency order: each imports only from earlier ones.
-//! That is also the best order in which to read them.
+//! The crate's README follows one rollout through the code.
 #![allow(
     missing_docs,
     reason = "where a name says it all, a comment adds nothing"
@@ -21,6 +20,7 @@ pub mod decision;
 mod execution;
 mod facts;
 pub mod guard;
+mod input;
 pub mod pattern;
 pub mod phase;
 pub mod reason;
@@ -34,7 +34,9 @@ pub mod window;
 
 pub use decision::{Blocked, Condition, ConditionStatus, ConditionType, Decision, Planned};
 pub use execution::StepRules;
+pub use facts::ArchiveJob;
 pub use guard::Guard;
+pub use input::{Input, Subject};
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};
 pub use reason::{Cause, Reason};
 

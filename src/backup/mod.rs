@@ -8,15 +8,13 @@ pub mod render;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::backup::{Findings, Follower, Missed, Object, Step, decide, report_losses};
-use rivven_fsm::{Decision, Kind};
+use rivven_fsm::backup::{Findings, Follower, Input, Missed, Object, Step};
+use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::{backup_step, record_success};
 use self::observe::{BackupView, observe_backup};
 use crate::api::RivvenBackup;
 use crate::k8s::error::ObserveError;
-use crate::k8s::jobs::poll_progress;
 use crate::k8s::key::identity;
 use crate::k8s::pod;
 use crate::k8s::write::error::StepResult;
@@ -24,23 +22,19 @@ use crate::k8s::write::status::kubernetes_time;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::archive::{Risks, find_risks};
+use crate::shared::archive::find_risks;
 use crate::shared::last_backup::{LastBackup, Shortfalls, confirmed_gap, confirmed_losses};
 
 pub(crate) struct Observed {
     view: BackupView,
     last: Option<LastBackup>,
     findings: Findings,
-    /// Set until a person has confirmed it.
-    missed: Option<Missed>,
-    risks: Risks,
-    login: Confirmation,
 }
 
 impl Observed {
     /// Adds the missed records to those that the broker has lost.
     fn gaps(&self, lost: u64) -> u64 {
-        let missed = self.missed.as_ref().map_or(0, |missed| missed.records);
+        let missed = self.findings.missed.as_ref().map_or(0, |it| it.records);
         lost.saturating_add(missed).min(i64::MAX.unsigned_abs())
     }
 }
@@ -69,15 +63,18 @@ impl Reconciler for RivvenBackup {
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
         let (view, mut last) = observe_backup(observer, self, ctx.now()).await?;
-        let risks = find_risks(
+        let mut findings = Findings::default();
+        findings.job = find_risks(
             &observer.caches,
             &observer.settings,
             self,
             &spec.inherited_metadata,
             &spec.destination,
         );
-        let mut findings = Findings::default();
         if let Some(last) = &last {
+            let confirmed = confirmed_losses(self);
+            let is_open = |point: &&String| !confirmed.contains(&point.as_str());
+            findings.protected = last.protected.iter().filter(is_open).cloned().collect();
             let shortfalls = last.shortfalls.clone();
             (findings.incomplete, findings.not_pruned) =
                 (shortfalls.incomplete, shortfalls.not_pruned);
@@ -108,32 +105,17 @@ impl Reconciler for RivvenBackup {
             findings.is_unrecorded = update(&mut last.shortfalls, follower);
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
+        findings.missed = missed.filter(|missed| missed.is_open(confirmed_gap(self)));
+        findings.job.login = logins::confirmation(ctx, self).await;
         Ok(Observed {
-            login: logins::confirmation(ctx, self).await,
             view,
             last,
             findings,
-            missed: missed.filter(|missed| missed.is_open(confirmed_gap(self))),
-            risks,
         })
     }
 
-    fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
-        let (seen, [namespace, name, _]) = (&observed.view.observation, identity(&self.metadata));
-        let mut protected = observed
-            .last
-            .as_ref()
-            .map(|last| last.protected.clone())
-            .unwrap_or_default();
-        let confirmed = confirmed_losses(self);
-        protected.retain(|point| !confirmed.contains(&point.as_str()));
-        let decision = report_losses(decide(seen, now), seen, (namespace, name), &protected);
-        let mut decision = observed.findings.report(decision, seen, now);
-        if let Some(missed) = &observed.missed {
-            decision = missed.report(decision, seen, (namespace, name));
-        }
-        let decision = observed.login.hold(decision);
-        poll_progress(observed.risks.report(decision), seen.running.is_some())
+    fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
+        Input::new(subject, &observed.view.observation, &observed.findings).decide()
     }
 
     fn new_status(

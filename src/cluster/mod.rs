@@ -8,30 +8,25 @@ pub(crate) mod rejections;
 pub mod render;
 pub(crate) mod status;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_broker_client::access::Mode;
-use rivven_fsm::access::report_cluster;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Input, Observation, Step};
-use rivven_fsm::retention::{Enforcement, report_holds, report_kept};
-use rivven_fsm::warning::Warning;
-use rivven_fsm::{Decision, Kind, Phase, Reason};
+use rivven_fsm::cluster::{Findings, Input, Step};
+use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
 
 use self::execute::canary::record_canary;
 use self::execute::cluster_step;
-use self::observe::conditions::{not_allowed_in_force, retention_status};
+use self::observe::conditions::{self, not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
 use self::observe::{ClusterView, observe_cluster};
+use crate::api::RivvenCluster;
 use crate::api::common::release;
-use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
-use crate::memory::Access;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
@@ -44,16 +39,7 @@ use crate::shared::retention::hold;
 pub(crate) struct Observed {
     view: ClusterView,
     canary: Canary,
-    retention: Option<Enforcement>,
-    poll_interval: Option<Duration>,
-    /// The settings of the accepted spec that this installation does not allow.
-    not_allowed: Vec<String>,
-    connection_limit: Option<String>,
-    /// The expired records that are kept until a person confirms a restore.
-    kept_records: u64,
-    /// Why retention waits for a backup, or no longer can.
-    hold: Option<rivven_fsm::Cause>,
-    access: Option<Arc<Access>>,
+    findings: Findings,
 }
 
 impl Reconciler for RivvenCluster {
@@ -66,83 +52,47 @@ impl Reconciler for RivvenCluster {
         let observer = &ctx.observer;
         let view = observe_cluster(observer, self, ctx.now()).await?;
         let seen = &view.observation;
+        let (caches, memory) = (&observer.caches, &observer.memory);
+        let canary = observe::canary::observe(observer, self, seen).await;
+        let first = view.members.first().map(|(_, broker)| broker);
+        let limit =
+            conditions::connection_limit(observer, self, seen, first.zip(view.token.as_ref()))
+                .await;
+
+        let ([.., uid], mut findings) = (identity(&self.metadata), Findings::default());
+        findings.connection_limit = limit;
+        findings.retention = retention_status(caches, memory, self, seen);
+        findings.kept_records = conditions::kept_records(memory, self);
+        findings.hold = hold(memory, self, (uid, None), ctx.now());
+        findings.poll_interval = poll_interval(observer, seen);
+        findings.incomplete_restore = conditions::incomplete_restore(self);
+        findings.empty_restore = conditions::empty_restore(self);
+        findings.lost_in_rebuilds = conditions::losses(self);
+        findings.size_without_unit = self.spec.size_without_unit();
+        if let Some(access) = state::remembered(observer, uid) {
+            let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
+            findings.is_audited = mode == Some(Mode::Audit);
+            findings.access_problems.clone_from(&access.problems);
+        }
+        let version = release(&self.spec.image, &self.spec.version);
+        if semver::Version::parse(version.trim_start_matches('v')).is_err() {
+            findings.unknown_version = Some(version.to_owned());
+        }
+        if !seen.admission.refusals().is_empty() {
+            findings.not_allowed = not_allowed_in_force(caches, &observer.settings, self);
+        }
         Ok(Observed {
-            canary: observe::canary::observe(observer, self, seen).await,
-            retention: retention_status(&observer.caches, &observer.memory, self, seen),
-            connection_limit: observe::conditions::connection_limit(
-                observer,
-                self,
-                seen,
-                view.members
-                    .first()
-                    .map(|(_, broker)| broker)
-                    .zip(view.token.as_ref()),
-            )
-            .await,
-            kept_records: observe::conditions::kept_records(&observer.memory, self),
-            hold: hold(
-                &observer.memory,
-                self,
-                (identity(&self.metadata)[2], None),
-                ctx.now(),
-            ),
-            access: state::remembered(observer, identity(&self.metadata)[2]),
-            poll_interval: poll_interval(observer, seen),
-            not_allowed: match seen.admission.refusals() {
-                [] => Vec::new(),
-                _ => not_allowed_in_force(&observer.caches, &observer.settings, self),
-            },
             view,
+            canary,
+            findings,
         })
     }
 
-    fn decide(&self, observed: &Observed, _: DateTime<Utc>) -> Decision<Step> {
-        let seen = &observed.view.observation;
-        let (operations, canary) = (&observed.view.operations, Some(&observed.canary));
-        let mut decision = Input::new(seen, operations, canary, seen.seen_at).decide();
-        if let Some(retention) = &observed.retention {
-            let [namespace, name, _] = identity(&self.metadata);
-            decision = report_kept(
-                retention.tell(decision),
-                observed.kept_records,
-                (namespace, name),
-            );
-        }
-        decision = report_holds(decision, observed.hold.as_ref());
-        if let Some(interval) = observed.poll_interval {
-            decision = decision.look_again_in(interval);
-        }
-        let backup_problem = &observed.view.operations.rebuild.backup_problem;
-        if backup_problem.is_some() {
-            // A change of a backup does not trigger its cluster.
-            decision = Warning::REBUILD_IMPOSSIBLE
-                .report(decision, backup_problem.as_slice())
-                .look_again_in(Duration::from_secs(10));
-        }
-        let shortfalls = &observed.view.operations.rebuild.shortfalls;
-        let decision = Warning::REBUILD_INCOMPLETE.report(decision, shortfalls);
-        let lacks = observe::conditions::incomplete_restore(self);
-        let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks.as_deref());
-        let decision = Warning::RECORDS_LOST.report_as_reason(
-            decision,
-            "records may be missing since a rebuild, and none expire until you acknowledge that; see the condition RecordsLost",
-            &observe::conditions::losses(self),
-        );
-        let decision = match &observed.access {
-            Some(access) => {
-                let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
-                report_cluster(decision, mode == Some(Mode::Audit), &access.problems)
-            }
-            None => decision,
-        };
-        let decision = explain_crash(decision, seen, &self.spec);
-        let size = self.spec.size_without_unit();
-        let decision = Warning::SIZE_WITHOUT_UNIT.report_prominently(decision, size.as_deref());
-        let empty = observe::conditions::empty_restore(self);
-        let decision = Warning::NOTHING_RESTORED.report_prominently(decision, empty.as_deref());
-        let decision =
-            Warning::CONNECTION_LIMIT.report(decision, observed.connection_limit.as_slice());
-        Warning::NOT_ALLOWED.report(decision, &observed.not_allowed)
+    fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
+        let (seen, operations) = (&observed.view.observation, &observed.view.operations);
+        Input::new(seen, operations, Some(&observed.canary), seen.seen_at)
+            .with_findings(subject, &observed.findings)
+            .decide()
     }
 
     fn new_status(
@@ -194,22 +144,4 @@ impl Reconciler for RivvenCluster {
         observer.brokers.forget(namespace, is_broker);
         forget_secrets(&observer.reader, &observer.memory, namespace, uid);
     }
-}
-
-/// A released broker that is told to form a cluster crashes with a message about something else. Under
-/// a tag such as `latest`, admission cannot know that it is one.
-fn explain_crash(
-    mut decision: Decision<Step>,
-    seen: &Observation,
-    spec: &RivvenClusterSpec,
-) -> Decision<Step> {
-    let version = release(&spec.image, &spec.version);
-    let is_unknown = semver::Version::parse(version.trim_start_matches('v')).is_err();
-    if decision.reason == Reason::CrashLoop && seen.replicas > 1 && !seen.formed && is_unknown {
-        decision.message = format!(
-            "no released Rivven can form a cluster, so if {version} is one, create the cluster again with replicas: 1; {}",
-            decision.message
-        );
-    }
-    decision
 }

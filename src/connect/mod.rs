@@ -7,10 +7,8 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use rivven_fsm::connect::{Step, rollout};
-use rivven_fsm::retention::report_risks;
-use rivven_fsm::warning::Warning;
-use rivven_fsm::{Decision, Kind};
+use rivven_fsm::connect::{Input, Step};
+use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::connect_step;
 use self::observe::{ConnectView, observe_connect, slots, tables};
@@ -38,22 +36,16 @@ impl Reconciler for RivvenConnect {
 
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<ConnectView, ObserveError> {
         let mut view = observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await?;
-        view.login = logins::confirmation(ctx, self).await;
+        view.findings.login = logins::confirmation(ctx, self).await;
+        view.findings.undelivered = sinks::losses(self);
+        view.findings.stale_tables = tables::with_commands(self, &view.stale_tables);
+        view.findings.abandoned_slots = slots::abandoned(self, &view.slots);
+        view.findings.credentials_in_spec = risks::credentials(&self.spec);
         Ok(view)
     }
 
-    fn decide(&self, view: &ConnectView, now: DateTime<Utc>) -> Decision<Step> {
-        let decision = rollout::decide(&view.observation, &view.rollout, now);
-        let mut decision = view.login.hold(decision);
-        if let Some(losses) = sinks::losses(self) {
-            decision = losses.report(decision);
-        }
-        let decision = report_risks(decision, view.risks.as_ref());
-        let decision = tables::with_commands(self, &view.stale_tables).report(decision);
-        let decision = view.shared_groups.report(decision);
-        let decision = Warning::SINK_LOSES_RECORDS.report(decision, &view.losses);
-        let decision = Warning::SLOT_KEPT.report(decision, &slots::abandoned(self, &view.slots));
-        Warning::CREDENTIALS_IN_SPEC.report(decision, &risks::credentials(&self.spec))
+    fn decide(subject: &Subject<'_>, view: &ConnectView) -> Decision<Step> {
+        Input::new(subject, &view.observation, &view.findings).decide()
     }
 
     fn new_status(

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use rivven_fsm::Decision;
 use rivven_fsm::cluster::Presence;
 use serde_json::Value;
 
@@ -112,12 +110,4 @@ pub(crate) fn compare_job(
         }
         other => other,
     })
-}
-
-/// Reconciles again while a Job runs, because no watch reports its progress.
-pub(crate) fn poll_progress<S>(decision: Decision<S>, is_running: bool) -> Decision<S> {
-    if is_running {
-        return decision.look_again_in(Duration::from_secs(10));
-    }
-    decision
 }

@@ -51,7 +51,8 @@ pub(crate) async fn reconcile<K: Reconciler>(
             let before = recorded_status::<K>(&ctx.observer.reader, meta).await?;
             if before.metadata.deletion_timestamp.is_none() {
                 let decision = report::malformed::<K>(&ctx, meta, &before, &message).await?;
-                return Ok(succeeded(&ctx, K::KIND, meta, &decision, began));
+                let requeue = decision.requeue;
+                return Ok(succeeded(&ctx, K::KIND, meta, &decision, requeue, began));
             }
             // Its finalizer still has to be removed.
             before.stand_in()?
@@ -93,8 +94,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
     async fn pass(&mut self, began: Instant) -> Result<Option<Action>, ReconcileError> {
         let (ctx, uid) = (self.ctx, self.object.uid().unwrap_or_default());
         let observed = self.object.observe(ctx, self.pass).await?;
-        let mut decision = self.object.decide(&observed, ctx.now());
-        report::name_missing_cluster(ctx, &self.object, &mut decision);
+        let decision = K::decide(&report::subject(ctx, &self.object), &observed);
         let retry = retry::pending(&ctx.observer.memory, &uid, &decision);
 
         let backs_off = retry.as_ref().is_some_and(|retry| !retry.wait.is_zero());
@@ -109,6 +109,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
 
         // The status comes first, so that users see what is about to happen.
         let is_transient = K::Step::is_transient(&decision) && !self.skipped_phase;
+        let mut requeue = decision.requeue;
         if let Some(retry) = &retry {
             let step = &decision.steps[retry.step];
             let failed = step.failed(&decision, &retry.error);
@@ -120,7 +121,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
         } else if let Some(wait) =
             report::status_delay(ctx, &self.object, &observed, self.pass.phase, &decision)
         {
-            decision = decision.look_again_in(wait);
+            requeue = Some(requeue.map_or(wait, |sooner| sooner.min(wait)));
         } else if !is_transient {
             self.record(&observed, &decision).await?;
         }
@@ -143,7 +144,8 @@ impl<'a, K: Reconciler> Run<'a, K> {
             self.record(&observed, &decision).await?;
         }
         let meta = self.object.meta();
-        Ok(Some(succeeded(ctx, K::KIND, meta, &decision, began)))
+        let action = succeeded(ctx, K::KIND, meta, &decision, requeue, began);
+        Ok(Some(action))
     }
 
     /// A deletion needs none, because it deletes each owned object by its uid.
@@ -223,6 +225,7 @@ fn succeeded<S>(
     kind: Kind,
     meta: &ObjectMeta,
     decision: &Decision<S>,
+    requeue: Option<Duration>,
     began: Instant,
 ) -> Action {
     let outcome = match (decision.steps.is_empty(), decision.blocked_by.is_empty()) {
@@ -237,7 +240,7 @@ fn succeeded<S>(
     let hash = |sum: u32, byte: u8| sum.wrapping_mul(31).wrapping_add(byte.into());
     let jitter = f64::from(uid.bytes().fold(0, hash) % 100) / 1000.0;
     let resync = ctx.resync.mul_f64(1.0 - jitter);
-    Action::requeue(decision.requeue.unwrap_or(resync).max(CACHE_LAG))
+    Action::requeue(requeue.unwrap_or(resync).max(CACHE_LAG))
 }
 
 /// Counts a failure, and returns the delay before the retry. Conflicts back off too: usually a

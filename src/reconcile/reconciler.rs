@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::core::object::HasStatus;
-use rivven_fsm::{Decision, Kind, Phase, StepRules};
+use rivven_fsm::{Decision, Kind, Phase, StepRules, Subject};
 use serde::Serialize;
 
 use super::context::Context;
@@ -57,7 +57,8 @@ pub(crate) trait Reconciler:
         pass: Pass,
     ) -> impl Future<Output = Result<Self::Observed, ObserveError>> + Send;
 
-    fn decide(&self, observed: &Self::Observed, now: DateTime<Utc>) -> Decision<Self::Step>;
+    /// Calls the kind's `Input::decide`, and nothing else: only that is covered by the property tests.
+    fn decide(subject: &Subject<'_>, observed: &Self::Observed) -> Decision<Self::Step>;
 
     fn new_status(
         &self,

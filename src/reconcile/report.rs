@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use rivven_fsm::warning::Warning;
-use rivven_fsm::{Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
+use rivven_fsm::{
+    Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason, Subject,
+};
 use serde::Serialize;
 use serde_json::json;
 use tracing::{error, info, warn};
@@ -186,20 +188,15 @@ pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
     format!("{kind} {namespace}/{name}")
 }
 
-/// Adds the name of a missing cluster, and those that exist. Clusters of other namespaces are not
-/// listed, because the object's readers may not see them.
-pub(super) fn name_missing_cluster<K: Reconciler>(
-    ctx: &Context,
-    object: &K,
-    decision: &mut Decision<K::Step>,
-) {
-    let Some((namespace, name)) = object
-        .cluster()
-        .filter(|_| decision.reason == Reason::ClusterNotFound)
-    else {
-        return;
+/// Returns the names for messages: the object's, and if its cluster is missing, the existing ones.
+/// Clusters of other namespaces are not listed, because the object's readers may not see them.
+pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject<'a> {
+    let ([own, name, _], mut subject) = (identity(object.meta()), Subject::default());
+    (subject.key, subject.now) = ((own, name), ctx.now());
+    let is_missing = |it: &(&str, &str)| ctx.observer.caches.clusters.get(it.0, it.1).is_none();
+    let Some((namespace, name)) = object.cluster().filter(is_missing) else {
+        return subject;
     };
-    let [own, ..] = identity(object.meta());
     let clusters = ctx.observer.caches.clusters.select(own, |_| true);
     let names: BTreeSet<_> = clusters
         .iter()
@@ -212,17 +209,6 @@ pub(super) fn name_missing_cluster<K: Reconciler>(
     };
     let message =
         format!("RivvenCluster {namespace}/{name} does not exist; clusters in {own}: {names}");
-    let before = std::mem::replace(&mut decision.message, message);
-    let conditions = decision
-        .conditions
-        .iter_mut()
-        .map(|condition| &mut condition.message);
-    for message in conditions.chain(
-        decision
-            .blocked_by
-            .iter_mut()
-            .map(|blocked| &mut blocked.message),
-    ) {
-        *message = message.replace(&before, &decision.message);
-    }
+    subject.missing_cluster = Some(message);
+    subject
 }

@@ -6,28 +6,24 @@ pub(crate) mod render;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::access::Confirmation;
 use rivven_fsm::backup::Missed;
-use rivven_fsm::restore::{Step, decide};
-use rivven_fsm::warning::Warning;
-use rivven_fsm::{Decision, Kind};
+use rivven_fsm::restore::{Findings, Input, Step};
+use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::{record_outcome, restore_step};
 use self::observe::{RestoreView, observe_restore};
 use crate::api::RivvenRestore;
 use crate::k8s::error::ObserveError;
-use crate::k8s::jobs::poll_progress;
 use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::archive::{Risks, find_risks};
+use crate::shared::archive::find_risks;
 
 pub(crate) struct Observed {
     view: RestoreView,
     missed: Option<Missed>,
-    risks: Risks,
-    login: Confirmation,
+    findings: Findings,
 }
 
 impl Reconciler for RivvenRestore {
@@ -44,29 +40,26 @@ impl Reconciler for RivvenRestore {
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
         let (view, missed) = observe_restore(observer, self, ctx.now()).await?;
-        let risks = find_risks(
+        let mut findings = Findings::default();
+        findings.job = find_risks(
             &observer.caches,
             &observer.settings,
             self,
             &spec.inherited_metadata,
             &spec.source,
         );
+        findings.job.login = logins::confirmation(ctx, self).await;
+        let lacks = |missed: &Missed| format!("the backup lacks {}", missed.describe());
+        findings.incomplete = missed.as_ref().map(lacks);
         Ok(Observed {
-            login: logins::confirmation(ctx, self).await,
             view,
             missed,
-            risks,
+            findings,
         })
     }
 
-    fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
-        let seen = &observed.view.observation;
-        let decision = observed.risks.report(decide(seen, now));
-        let missed = observed.missed.as_ref();
-        let lacks = missed.map(|missed| format!("the backup lacks {}", missed.describe()));
-        let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks.as_deref());
-        let decision = observed.login.hold(decision);
-        poll_progress(decision, seen.running.is_some())
+    fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
+        Input::new(subject, &observed.view.observation, &observed.findings).decide()
     }
 
     fn new_status(

@@ -1,9 +1,8 @@
 //! Checks that backups and restores can use their archive.
 
 use kube::ResourceExt;
-use rivven_fsm::Decision;
+use rivven_fsm::ArchiveJob;
 use rivven_fsm::cluster::Prerequisite;
-use rivven_fsm::warning::Warning;
 
 use super::cluster_ref::has_own_users;
 use crate::api::InheritedMetadata;
@@ -58,33 +57,20 @@ pub(crate) async fn archive_prerequisites(
     }])
 }
 
-/// The risks of a backup or restore that runs anyway, because earlier releases accepted it.
-pub(crate) struct Risks {
-    not_allowed: Vec<String>,
-    on_broker_volume: Option<String>,
-}
-
+/// Finds the risks of a backup or restore that runs anyway, because earlier releases accepted it.
 pub(crate) fn find_risks(
     caches: &Caches,
     settings: &Settings,
     object: &impl ResourceExt,
     inherited: &InheritedMetadata,
     archive: &Destination,
-) -> Risks {
-    let on_broker_volume = archive.claim_name.as_ref().and_then(|name| {
+) -> ArchiveJob {
+    let mut job = ArchiveJob::default();
+    job.on_broker_volume = archive.claim_name.as_ref().and_then(|name| {
         let claim = caches.claims.get(&object.namespace()?, name)?;
         claim.labels().get(names::CLUSTER_UID)?;
         Some(format!("claimName: {name} is the volume of a broker"))
     });
-    Risks {
-        not_allowed: settings.allowed.refused_of_jobs(inherited),
-        on_broker_volume,
-    }
-}
-
-impl Risks {
-    pub(crate) fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
-        let decision = Warning::NOT_ALLOWED.report(decision, &self.not_allowed);
-        Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, self.on_broker_volume.as_slice())
-    }
+    job.not_allowed = settings.allowed.refused_of_jobs(inherited);
+    job
 }

@@ -6,10 +6,8 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
-use rivven_fsm::access::{TopicRules, report_withheld};
-use rivven_fsm::retention::report_holds;
-use rivven_fsm::topic::{Acls, Step, decide};
-use rivven_fsm::{Cause, Decision, Kind};
+use rivven_fsm::topic::{Acls, Findings, Input, Step};
+use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::topic_step;
 use self::observe::{TopicView, observe_topic, proxy_rules, withheld};
@@ -23,11 +21,7 @@ use crate::shared::retention::{cluster_uid, hold};
 
 pub(crate) struct Observed {
     view: TopicView,
-    /// Why retention waits for a backup, or no longer can.
-    hold: Option<Cause>,
-    /// Why its namespace may not use the topic's name.
-    withheld: Option<Cause>,
-    rules: Option<TopicRules>,
+    findings: Findings,
 }
 
 impl Reconciler for RivvenTopic {
@@ -48,23 +42,17 @@ impl Reconciler for RivvenTopic {
         let (observer, [namespace, ..]) = (&ctx.observer, identity(&self.metadata));
         let view = observe_topic(observer, self, pass.phase).await;
         let topic = Some(view.observation.requested.topic.as_str());
-        let hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
+        let mut findings = Findings::default();
+        findings.hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
             .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now()));
-        Ok(Observed {
-            withheld: withheld(&observer.caches, self),
-            rules: proxy_rules(observer, self).filter(|_| view.observation.acls != Acls::None),
-            view,
-            hold,
-        })
+        findings.withheld = withheld(&observer.caches, self);
+        findings.rules =
+            proxy_rules(observer, self).filter(|_| view.observation.acls != Acls::None);
+        Ok(Observed { view, findings })
     }
 
-    fn decide(&self, observed: &Observed, now: DateTime<Utc>) -> Decision<Step> {
-        let decision = decide(&observed.view.observation, now);
-        let mut decision = report_withheld(decision, observed.withheld.as_ref());
-        if let Some(rules) = &observed.rules {
-            decision = rules.report(decision);
-        }
-        report_holds(decision, observed.hold.as_ref())
+    fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
+        Input::new(subject, &observed.view.observation, &observed.findings).decide()
     }
 
     fn new_status(

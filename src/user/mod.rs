@@ -6,8 +6,8 @@ mod secret;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::user::{Step, decide};
-use rivven_fsm::{Decision, Kind};
+use rivven_fsm::user::{Input, Step};
+use rivven_fsm::{Decision, Kind, Subject};
 
 use self::observe::UserView;
 use crate::api::{BlockedBy, RivvenUser, RivvenUserStatus};
@@ -32,8 +32,8 @@ impl Reconciler for RivvenUser {
         observe::observe(ctx, self).await
     }
 
-    fn decide(&self, view: &UserView, now: DateTime<Utc>) -> Decision<Step> {
-        decide(&view.observation, now)
+    fn decide(subject: &Subject<'_>, view: &UserView) -> Decision<Step> {
+        Input::new(subject, &view.observation, &()).decide()
     }
 
     fn new_status(

@@ -10,6 +10,7 @@ mod api_schema;
 mod backup_render;
 mod connect_config;
 mod connect_render;
+mod decisions;
 mod documents;
 mod imports;
 mod process_chart;

@@ -19,7 +19,7 @@ pub const LATEST_START: Duration = Duration::from_hours(1);
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides what to record and what to do next.
+/// Decides from the observation alone. The operator calls `Input::decide`.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_with(GUARDS, observed, now)
 }

@@ -10,7 +10,7 @@ use super::missed::Missed;
 use super::observation::Observation;
 use super::step::Step;
 use crate::decision::Decision;
-use crate::facts::{Pod, pod_fault};
+use crate::facts::{ArchiveJob, Pod, pod_fault};
 use crate::reason::{Cause, Reason};
 use crate::warning::Warning;
 
@@ -32,6 +32,11 @@ pub struct Findings {
     pub recoverable_until: Option<DateTime<Utc>>,
     /// The continuous backup reports findings that are not yet recorded with the last success.
     pub is_unrecorded: bool,
+    /// The restore points whose records the broker has lost, until a person has confirmed that.
+    pub protected: Vec<String>,
+    /// Set until a person has confirmed it.
+    pub missed: Option<Missed>,
+    pub job: ArchiveJob,
 }
 
 /// The pod of a continuous backup.

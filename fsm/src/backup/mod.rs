@@ -4,6 +4,7 @@
 pub mod decide;
 mod findings;
 pub mod guards;
+mod input;
 mod losses;
 mod missed;
 pub mod observation;
@@ -11,6 +12,7 @@ mod step;
 
 pub use decide::{LATEST_START, decide, step_failed};
 pub use findings::{Findings, Follower};
+pub use input::Input;
 pub use losses::report_losses;
 pub use missed::Missed;
 pub use observation::*;

@@ -19,8 +19,8 @@ mod summary;
 
 pub use admission::{Candidate, admit};
 pub use decide::{
-    Input, decide, decide_next, decide_with_canary, decide_with_operations, forecast, retry_after,
-    step_failed,
+    Findings, Input, decide, decide_next, decide_with_canary, decide_with_operations, forecast,
+    retry_after, step_failed,
 };
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;

@@ -7,7 +7,7 @@ use crate::warning::Warning;
 const MAX_LISTED: usize = 4;
 
 /// The stale tables of one RivvenConnect.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct StaleTables {
     findings: Vec<String>,
 }

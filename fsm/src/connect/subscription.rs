@@ -53,7 +53,7 @@ impl<'a> Subscription<'a> {
 }
 
 /// Finds the sinks of one RivvenConnect that share their consumer group and a topic with another sink.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SharedGroups {
     findings: Vec<String>,
     work: usize,

@@ -1,5 +1,6 @@
 //! Facts that several kinds share. Each kind re-exports those that its observation contains.
 
+mod archive_job;
 pub mod attempts;
 mod checkpoint;
 mod cluster;
@@ -9,6 +10,7 @@ pub mod pod_fault;
 pub mod presence;
 pub mod volume;
 
+pub use archive_job::ArchiveJob;
 pub use checkpoint::is_checkpoint;
 pub use cluster::Cluster;
 pub use pod::Pod;

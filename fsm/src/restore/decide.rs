@@ -16,7 +16,7 @@ use crate::reason::{Cause, Reason};
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides what to record and what to do next.
+/// Decides from the observation alone. The operator calls `Input::decide`.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_with(GUARDS, observed, now)
 }

@@ -3,9 +3,11 @@
 
 pub mod decide;
 pub mod guards;
+mod input;
 pub mod observation;
 mod step;
 
 pub use decide::{decide, step_failed};
+pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;

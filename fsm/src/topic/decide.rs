@@ -21,7 +21,7 @@ pub use super::step::Step;
 #[doc(hidden)]
 pub use crate::compat::topic_decide::*;
 
-/// Decides what to record and what to do next.
+/// Decides from the observation alone. The operator calls `Input::decide`.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_with(GUARDS, observed, now)
 }

@@ -4,11 +4,13 @@
 pub mod decide;
 mod deletion;
 pub mod guards;
+mod input;
 pub mod observation;
 mod step;
 
 pub use crate::facts::placement;
 pub use decide::{decide, is_passing, step_failed};
 pub use deletion::RELEASE_AFTER;
+pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;

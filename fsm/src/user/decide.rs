@@ -45,7 +45,17 @@ impl Step {
     }
 }
 
-/// Decides what to record and what to do next.
+pub type Input<'a> = crate::input::Input<'a, Observation, ()>;
+
+impl Input<'_> {
+    /// Decides what to record and what to do next.
+    pub fn decide(&self) -> Decision<Step> {
+        let decision = decide(self.observed, self.subject.now);
+        self.subject.name_cluster(decision)
+    }
+}
+
+/// Decides from the observation alone.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     if observed.deletion {
         return deletion(observed);

@@ -3,5 +3,5 @@
 mod decide;
 mod observation;
 
-pub use decide::{Step, decide};
+pub use decide::{Input, Step, decide};
 pub use observation::{Observation, Rotation};

@@ -24,8 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Phase;
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::connect::rollout::Rollout;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
 use rivven_fsm::topic::Cluster;
 use serde_json::Value;
@@ -118,7 +116,8 @@ pub(crate) async fn observe_connect(
             &mut view,
         )
         .await?;
-        view.rollout.certificate = Box::pin(certificate::observe(observer, connect, now)).await?;
+        view.findings.rollout.certificate =
+            Box::pin(certificate::observe(observer, connect, now)).await?;
         // Without the desired objects, no pod is known to have the settings in force.
         chosen = view
             .desired
@@ -158,8 +157,8 @@ pub(crate) async fn observe_connect(
         chosen.add(observer, connect, &mut view, now);
     }
     view.observation.lags = sink_lags(&observer.brokers, connect, &view).await;
-    view.risks = retention::risks(&observer.caches, &observer.memory, connect);
-    view.shared_groups = groups::shared(&observer.caches, connect, &view.reads);
+    view.findings.risks = retention::risks(&observer.caches, &observer.memory, connect);
+    view.findings.shared_groups = groups::shared(&observer.caches, connect, &view.reads);
     Ok(view)
 }
 
@@ -205,6 +204,8 @@ fn initial_view(
         unmonitored: false,
         lags: BTreeMap::new(),
     };
+    let mut findings = fsm::Findings::default();
+    findings.unreliable_sinks = render::risks::losses(spec);
     ConnectView {
         observation,
         desired: BTreeMap::new(),
@@ -219,11 +220,7 @@ fn initial_view(
         slots: slots::current(connect, &BTreeMap::new()),
         addresses: webhooks::addresses(connect, &settings.domain),
         stale_tables: BTreeMap::new(),
-        rollout: Rollout::default(),
-        losses: render::risks::losses(spec),
-        risks: None,
-        shared_groups: fsm::SharedGroups::default(),
-        login: Confirmation::Confirmed,
+        findings,
     }
 }
 

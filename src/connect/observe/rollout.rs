@@ -203,14 +203,14 @@ impl Chosen {
             ObjectKey::of(connect),
             live_job(observer, ObjectKey::of(connect)),
         );
-        view.rollout.job = compare_job(self.job.as_ref(), live.as_ref(), key.uid);
+        view.findings.rollout.job = compare_job(self.job.as_ref(), live.as_ref(), key.uid);
         view.live.extend(live.map(|live| (Object::CheckJob, live)));
         view.desired
             .extend(self.job.take().map(|job| (Object::CheckJob, job)));
         if self.refusal.is_none() {
             self.record.update(settings(&connect.spec), view, now);
         }
-        view.rollout.refusal = self.refusal;
+        view.findings.rollout.refusal = self.refusal;
 
         let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
             return;

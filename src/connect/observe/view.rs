@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::connect::rollout::Rollout;
-use rivven_fsm::connect::{self as fsm, Connector, Object, Role, SharedGroups};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::Reason;
+use rivven_fsm::connect::{self as fsm, Connector, Object, Role};
 use serde_json::Value;
 
 use crate::api::RivvenConnect;
@@ -41,14 +39,7 @@ pub struct ConnectView {
     /// The tables of each source that differ from their topic.
     pub(crate) stale_tables: BTreeMap<String, Vec<StaleTable>>,
     /// The other input of the decision.
-    pub(crate) rollout: Rollout,
-    /// The sinks with which its worker loses records.
-    pub(crate) losses: Vec<String>,
-    /// The sinks that are about to lose records to retention.
-    pub(crate) risks: Option<Cause>,
-    pub(crate) shared_groups: SharedGroups,
-    /// Whether the proxy has the workers' login and rights.
-    pub(crate) login: Confirmation,
+    pub(crate) findings: fsm::Findings,
 }
 
 /// The desired content of a worker's Secret.

@@ -7,6 +7,7 @@
 
 mod availability;
 mod conditions;
+mod findings;
 pub mod forecast;
 mod fullness;
 mod operations;
@@ -26,9 +27,11 @@ use crate::cluster::facts::{Admission, Observation};
 use crate::cluster::plan::{canary, storage};
 use crate::cluster::step::Step;
 use crate::decision::Decision;
+use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reason::Reason;
 use crate::window::Window;
+pub use findings::Findings;
 pub use parts::{PARTS, Part, PartRule, Plans};
 pub use phases::{PHASES, PhaseRule, Reasons};
 
@@ -46,6 +49,7 @@ pub struct Input<'a> {
     /// Whether to compute `Decision::plan`, which is the slowest part of a decision.
     pub forecast: bool,
     pub now: DateTime<Utc>,
+    findings: Option<(&'a Subject<'a>, &'a Findings)>,
 }
 
 impl<'a> Input<'a> {
@@ -61,11 +65,26 @@ impl<'a> Input<'a> {
             canary,
             forecast: true,
             now,
+            findings: None,
         }
+    }
+
+    #[must_use]
+    pub const fn with_findings(mut self, subject: &'a Subject<'a>, findings: &'a Findings) -> Self {
+        self.findings = Some((subject, findings));
+        self
     }
 
     /// Decides what to record and what to do next. The same input always gives the same decision.
     pub fn decide(&self) -> Decision<Step> {
+        let decision = self.phase_and_steps();
+        match self.findings {
+            Some((it, found)) => found.report(decision, it.key, self.observed, self.operations),
+            None => decision,
+        }
+    }
+
+    fn phase_and_steps(&self) -> Decision<Step> {
         let (observed, operations, now) = (self.observed, self.operations, self.now);
         let next = |seen: &Observation| {
             let decision = operations::decide(seen, operations, now);

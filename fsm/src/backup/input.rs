@@ -1,0 +1,28 @@
+//! The whole decision for a backup, as the operator calls it.
+
+use super::decide::decide;
+use super::findings::Findings;
+use super::losses::report_losses;
+use super::observation::Observation;
+use super::step::Step;
+use crate::decision::Decision;
+
+pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
+
+impl Input<'_> {
+    /// Decides what to record and what to do next.
+    pub fn decide(&self) -> Decision<Step> {
+        let Self {
+            subject,
+            observed,
+            findings,
+        } = *self;
+        let mut decision = subject.name_cluster(decide(observed, subject.now));
+        decision = report_losses(decision, observed, subject.key, &findings.protected);
+        decision = findings.report(decision, observed, subject.now);
+        if let Some(missed) = &findings.missed {
+            decision = missed.report(decision, observed, subject.key);
+        }
+        findings.job.apply(decision, observed.running.is_some())
+    }
+}

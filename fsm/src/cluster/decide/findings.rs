@@ -1,0 +1,83 @@
+//! Warnings about a cluster. They change neither its phase nor its steps.
+
+use std::time::Duration;
+
+use crate::access::report_cluster;
+use crate::cluster::facts::{Observation, Operations};
+use crate::cluster::step::Step;
+use crate::decision::Decision;
+use crate::reason::{Cause, Reason};
+use crate::retention::{Enforcement, report_holds, report_kept};
+use crate::warning::Warning;
+
+/// What was found besides the [`Observation`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Findings {
+    pub retention: Option<Enforcement>,
+    /// The expired records that are kept until a person confirms a restore.
+    pub kept_records: u64,
+    /// Why retention waits for a backup, or no longer can.
+    pub hold: Option<Cause>,
+    /// How often the usage of the volumes is read.
+    pub poll_interval: Option<Duration>,
+    pub incomplete_restore: Option<String>,
+    pub empty_restore: Option<String>,
+    pub lost_in_rebuilds: Vec<String>,
+    /// The proxy has confirmed a policy in audit mode.
+    pub is_audited: bool,
+    pub access_problems: Vec<String>,
+    /// The image's tag, if it is no version number.
+    pub unknown_version: Option<String>,
+    pub size_without_unit: Option<String>,
+    pub connection_limit: Option<String>,
+    /// The settings of the accepted spec that this installation does not allow.
+    pub not_allowed: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn report(
+        &self,
+        mut decision: Decision<Step>,
+        key: (&str, &str),
+        observed: &Observation,
+        Operations { rebuild, .. }: &Operations,
+    ) -> Decision<Step> {
+        if let Some(retention) = &self.retention {
+            decision = report_kept(retention.tell(decision), self.kept_records, key);
+        }
+        decision = report_holds(decision, self.hold.as_ref());
+        if let Some(interval) = self.poll_interval {
+            decision = decision.look_again_in(interval);
+        }
+        if rebuild.backup_problem.is_some() {
+            // A change of a backup does not trigger its cluster.
+            decision = Warning::REBUILD_IMPOSSIBLE
+                .report(decision, rebuild.backup_problem.as_slice())
+                .look_again_in(Duration::from_secs(10));
+        }
+        decision = Warning::REBUILD_INCOMPLETE.report(decision, &rebuild.shortfalls);
+        decision = Warning::RESTORE_INCOMPLETE
+            .report_prominently(decision, self.incomplete_restore.as_deref());
+        let lost = "records may be missing since a rebuild, and none expire until you acknowledge that; see the condition RecordsLost";
+        decision = Warning::RECORDS_LOST.report_as_reason(decision, lost, &self.lost_in_rebuilds);
+        decision = report_cluster(decision, self.is_audited, &self.access_problems);
+        // A released broker that is told to form a cluster crashes with a message about something else.
+        // Under a tag such as `latest`, admission cannot know that it is one.
+        if let (Some(version), Reason::CrashLoop) = (&self.unknown_version, decision.reason)
+            && observed.replicas > 1
+            && !observed.formed
+        {
+            decision.message = format!(
+                "no released Rivven can form a cluster, so if {version} is one, create the cluster again with replicas: 1; {}",
+                decision.message
+            );
+        }
+        decision = Warning::SIZE_WITHOUT_UNIT
+            .report_prominently(decision, self.size_without_unit.as_deref());
+        decision =
+            Warning::NOTHING_RESTORED.report_prominently(decision, self.empty_restore.as_deref());
+        decision = Warning::CONNECTION_LIMIT.report(decision, self.connection_limit.as_slice());
+        Warning::NOT_ALLOWED.report(decision, &self.not_allowed)
+    }
+}

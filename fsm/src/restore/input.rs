@@ -1,0 +1,34 @@
+//! The whole decision for a restore, as the operator calls it.
+
+use super::decide::decide;
+use super::observation::Observation;
+use super::step::Step;
+use crate::decision::Decision;
+use crate::facts::ArchiveJob;
+use crate::warning::Warning;
+
+/// What was found besides the [`Observation`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Findings {
+    /// What the restored backup lacks.
+    pub incomplete: Option<String>,
+    pub job: ArchiveJob,
+}
+
+pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
+
+impl Input<'_> {
+    /// Decides what to record and what to do next.
+    pub fn decide(&self) -> Decision<Step> {
+        let Self {
+            subject,
+            observed,
+            findings,
+        } = *self;
+        let decision = subject.name_cluster(decide(observed, subject.now));
+        let lacks = findings.incomplete.as_deref();
+        let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks);
+        findings.job.apply(decision, observed.running.is_some())
+    }
+}

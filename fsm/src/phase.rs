@@ -62,6 +62,16 @@ impl Phase {
         }
     }
 
+    /// The phase during a change. An object that has not served yet stays in `Provisioning`, because
+    /// the way from there to any other change would pass through `Ready`.
+    pub(crate) fn if_served(self, recorded: Option<Self>) -> Self {
+        if recorded.is_some_and(Self::has_served) {
+            self
+        } else {
+            Self::Provisioning
+        }
+    }
+
     /// Whether the object was serving when this phase was recorded. If so, a problem makes it `Degraded`
     /// and not `Provisioning`.
     pub const fn has_served(self) -> bool {

@@ -73,8 +73,9 @@ pub(super) fn pending<S: Debug>(memory: &Memory, uid: &str, of: &Decision<S>) ->
 }
 
 /// Leaves out the messages, which may contain times.
+/// Leaves out the phase, which depends on the recorded one, and so on the failure itself.
 fn fingerprint<S: Debug>(decision: &Decision<S>) -> String {
-    format!("{:?}", (decision.phase, decision.reason, &decision.steps))
+    format!("{:?}", (decision.reason, &decision.steps))
 }
 
 /// Returns the delay after a panic. Only time resets it, not a success: several controllers

@@ -34,6 +34,7 @@ mod monitoring;
 mod one_broker;
 mod oracles;
 mod panics;
+mod phases;
 mod pipelines;
 mod rebuild;
 mod requests;

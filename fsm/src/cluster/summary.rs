@@ -37,7 +37,11 @@ impl Summary {
                 Reason::ResizingPod,
                 Reason::ResizeDeferred,
             ]),
-            Some(Phase::Scaling) => waits_for(&[Reason::OutsideMaintenanceWindow]),
+            Some(Phase::Scaling) => waits_for(&[
+                Reason::OutsideMaintenanceWindow,
+                Reason::Applying,
+                Reason::RevisionUnknown,
+            ]),
             Some(Phase::Degraded) => {
                 waits_for(&[Reason::VolumeCannotExpand, Reason::QuotaExceeded])
             }

@@ -231,7 +231,7 @@ fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
 }
 
 fn unreachable_broker(observed: &Observation, message: &str) -> Decision<Step> {
-    let phase = changing(observed, Phase::Degraded);
+    let phase = Phase::Degraded.if_served(observed.recorded);
     waiting(observed, phase, Reason::BrokerUnreachable, message).look_again_in(SOON)
 }
 
@@ -251,13 +251,10 @@ fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Decision<Step
     } else {
         Reason::Applying
     };
+    // A connector that has left a removed worker still has to be applied to its new one.
     let phase = changing(
         observed,
-        if scales {
-            Phase::Scaling
-        } else {
-            Phase::Upgrading
-        },
+        scales || observed.recorded == Some(Phase::Scaling),
     );
     // Requeue at once after writing a Secret: no watch reports it, and a worker is waiting for it.
     let writes_secret = steps
@@ -301,14 +298,7 @@ fn phase_while_starting(observed: &Observation, reason: Reason) -> Phase {
     // Scaling continues after the last surplus worker is gone, until the other workers are up.
     let goes_on_scaling = observed.recorded == Some(Phase::Scaling) && of_workers;
     let scales = goes_on_scaling || is_scaling(observed);
-    changing(
-        observed,
-        if scales {
-            Phase::Scaling
-        } else {
-            Phase::Upgrading
-        },
-    )
+    changing(observed, scales)
 }
 
 /// Every worker is as desired, so the phase depends on what the connectors report.
@@ -350,7 +340,7 @@ fn by_connectors(observed: &Observation) -> Decision<Step> {
             refused.join("; "),
         )
     } else if !unknown.is_empty() {
-        let phase = changing(observed, Phase::Degraded);
+        let phase = Phase::Degraded.if_served(observed.recorded);
         return waiting(
             observed,
             phase,
@@ -459,13 +449,13 @@ fn monitored(decision: Decision<Step>, observed: &Observation) -> Decision<Step>
     )
 }
 
-/// The phase during a change. A RivvenConnect whose connectors have never run is always Provisioning.
-fn changing(observed: &Observation, phase: Phase) -> Phase {
-    if observed.has_served() {
-        phase
+fn changing(observed: &Observation, scales: bool) -> Phase {
+    let phase = if scales {
+        Phase::Scaling
     } else {
-        Phase::Provisioning
-    }
+        Phase::Upgrading
+    };
+    phase.if_served(observed.recorded)
 }
 
 fn waiting(
@@ -474,10 +464,8 @@ fn waiting(
     reason: Reason,
     message: impl Into<String>,
 ) -> Decision<Step> {
-    let mut decision = toward(observed, phase, reason, message);
-    let cause = Cause::new(reason, decision.message.clone());
-    decision.blocked_by.push(cause.into());
-    decision
+    let cause = Cause::new(reason, message);
+    Decision::waiting(Kind::Connect, observed.recorded, phase, cause)
 }
 
 fn toward(

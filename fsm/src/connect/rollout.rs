@@ -11,8 +11,8 @@ use super::step::Step;
 use super::workers::fault;
 use crate::certificate::Validity;
 use crate::decision::{ConditionStatus, ConditionType, Decision};
-use crate::facts::Presence;
 use crate::facts::pod::START_DEADLINE;
+use crate::facts::{Cluster, Presence};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::warning::mention;
@@ -84,7 +84,8 @@ pub fn decide(observed: &Observation, rollout: &Rollout, now: DateTime<Utc>) -> 
     let is_accepted = decision
         .condition(ConditionType::SpecAccepted)
         .is_some_and(|accepted| accepted.status == ConditionStatus::True);
-    if !is_accepted || !observed.finalizer {
+    // No check may hold back the stop of workers that the cluster no longer allows.
+    if !is_accepted || !observed.finalizer || observed.cluster == Cluster::NotAllowed {
         return decision;
     }
     if let Some(validity) = &rollout.certificate {
@@ -123,7 +124,7 @@ fn refused(
         let mut held = Decision::waiting(
             Kind::Connect,
             observed.recorded,
-            Phase::Upgrading,
+            Phase::Upgrading.if_served(observed.recorded),
             refusal.clone(),
         );
         decision.conditions.retain(|condition| {

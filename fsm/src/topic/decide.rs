@@ -127,7 +127,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
         // Otherwise a guard refuses it.
         Reported::Present { .. } | Reported::LeftOver { .. } if !is_claimed => {
             let phase = if observed.is_marked() {
-                changing(observed, Phase::Upgrading)
+                Phase::Upgrading.if_served(observed.recorded)
             } else {
                 Phase::Provisioning
             };
@@ -146,7 +146,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
             }];
             act(
                 observed,
-                changing(observed, Phase::Upgrading),
+                Phase::Upgrading.if_served(observed.recorded),
                 Reason::OldRecords,
                 message,
                 steps,
@@ -156,7 +156,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
 }
 
 fn unreachable_broker(observed: &Observation, message: &str) -> Decision<Step> {
-    let phase = changing(observed, Phase::Degraded);
+    let phase = Phase::Degraded.if_served(observed.recorded);
     waiting(observed, phase, Reason::BrokerUnreachable, message).look_again_in(BROKER_RETRY)
 }
 
@@ -209,7 +209,7 @@ fn on_topic(
         }];
         return act(
             observed,
-            changing(observed, Phase::Scaling),
+            Phase::Scaling.if_served(observed.recorded),
             Reason::PartitionsGrowing,
             message,
             steps,
@@ -226,7 +226,7 @@ fn on_topic(
         let steps = [Step::Configure { entries }];
         return act(
             observed,
-            changing(observed, Phase::Upgrading),
+            Phase::Upgrading.if_served(observed.recorded),
             Reason::ConfigAltering,
             message,
             steps,
@@ -238,15 +238,6 @@ fn on_topic(
         count(partitions, "partition")
     );
     toward(observed, Phase::Ready, Reason::AsWanted, message)
-}
-
-/// The phase during a change. A topic that has never been in use is always Provisioning.
-fn changing(observed: &Observation, phase: Phase) -> Phase {
-    if observed.has_served() {
-        phase
-    } else {
-        Phase::Provisioning
-    }
 }
 
 /// Reconciles again at once, because no watch reports what the broker has done.
@@ -268,10 +259,8 @@ fn waiting(
     reason: Reason,
     message: impl Into<String>,
 ) -> Decision<Step> {
-    let mut decision = toward(observed, phase, reason, message);
-    let cause = Cause::new(reason, decision.message.clone());
-    decision.blocked_by.push(cause.into());
-    decision
+    let cause = Cause::new(reason, message);
+    Decision::waiting(Kind::Topic, observed.recorded, phase, cause)
 }
 
 fn toward(

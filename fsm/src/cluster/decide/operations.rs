@@ -39,13 +39,15 @@ pub fn decide(
     if observed.paused {
         return paused(observed, &decision, now).unwrap_or(decision);
     }
+    // An upgrade ends only when its last object is written.
+    let stays_ready = operations.same_template && observed.recorded != Some(Phase::Upgrading);
     match (decision.phase, decision.reason) {
-        (Phase::Upgrading, Reason::Applying) if operations.same_template => {
+        (Phase::Upgrading, Reason::Applying) if stays_ready => {
             apply_without_restart(observed, decision, now)
         }
         (Phase::Ready, _) if decision.steps.is_empty() => follow(
             observed,
-            Phase::Upgrading,
+            Phase::Upgrading.if_served(observed.recorded),
             resize::plan(observed, operations),
         )
         .unwrap_or(decision),

@@ -4,6 +4,7 @@ use super::availability::Availability;
 use super::parts::{Part, Plans};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::Observation;
+use crate::cluster::facts::members::are_settling;
 use crate::guard::count;
 use crate::phase::Phase::{self, Degraded, Provisioning, Scaling, Upgrading};
 use crate::reason::{Cause, Reason};
@@ -119,6 +120,13 @@ pub const PHASES: &[PhaseRule] = &[
         cause: restarted_broker,
     },
     PhaseRule {
+        when: "after scaling, Kubernetes or the members have yet to catch up",
+        after_serving: Some(Scaling),
+        before_serving: None,
+        reasons: Reasons::Only(CATCHING_UP),
+        cause: end_of_scaling,
+    },
+    PhaseRule {
         when: "a broker has to restart",
         after_serving: Some(Upgrading),
         before_serving: None,
@@ -228,6 +236,16 @@ const UNAVAILABLE: &[Reason] = &[
     Reason::TokenRefused,
 ];
 
+const CATCHING_UP: &[Reason] = &[
+    Reason::RevisionUnknown,
+    Reason::Applying,
+    Reason::BrokersStarting,
+    Reason::BrokerNotReady,
+    Reason::MembershipDiffers,
+    Reason::NoLeader,
+    Reason::PartitionsUnknown,
+];
+
 const SCALING_BLOCKED: &[Reason] = &[
     Reason::MembershipDiffers,
     Reason::AnotherBrokerDown,
@@ -284,6 +302,24 @@ fn restarted_broker(situation: &Situation<'_>) -> Option<Cause> {
         rollout(situation).is_none_or(|cause| cause.reason == Reason::AnotherBrokerDown);
     let summary = situation.availability.summary(situation.observed)?;
     (is_upgrading && waits_for_it).then(|| Cause::new(Reason::BrokerRestarting, summary.message))
+}
+
+/// Scaling outlasts its last step. A scaled or replaced StatefulSet has no revision at first, a new
+/// voter becomes ready at its next probe, and the members learn of a change one by one.
+fn end_of_scaling(situation: &Situation<'_>) -> Option<Cause> {
+    let (observed, availability) = (situation.observed, situation.availability);
+    if observed.recorded != Some(Scaling) {
+        return None;
+    }
+    if let Some(cause) = rollout(situation) {
+        return (cause.reason == Reason::RevisionUnknown).then_some(cause);
+    }
+    let Some(summary) = availability.summary(observed) else {
+        return situation.objects.clone();
+    };
+    let mut causes = availability.unavailable.iter();
+    let settles = are_settling(observed) && !observed.is_stopped_to_grow();
+    (causes.all(|it| CATCHING_UP.contains(&it.reason)) && settles).then_some(summary)
 }
 
 fn stopped_brokers(situation: &Situation<'_>) -> Option<Cause> {

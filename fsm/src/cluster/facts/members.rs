@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::broker::{Answer, Broker, Membership};
 use super::observation::Observation;
+use crate::facts::pod::{Pod, READY_WITHIN};
 
 /// The members as reported by the controller's leader, which learns of a change first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,4 +61,23 @@ pub fn voters(observed: &Observation) -> Option<&BTreeSet<u32>> {
 pub fn unavailable_surplus_voter(observed: &Observation) -> Option<u32> {
     let mut surplus = voters(observed)?.range(observed.replicas..).copied();
     surplus.find(|ordinal| !observed.is_available(*ordinal))
+}
+
+/// Whether a broker has just joined or left, and no voter has failed. The time limit lets a lasting
+/// disagreement count as a fault.
+pub(crate) fn are_settling(observed: &Observation) -> bool {
+    let is_recent = |at| at > observed.seen_at - READY_WITHIN;
+    let is_new = |pod: &Pod| is_recent(pod.created) && !pod.terminating;
+    let joins = |broker: &Broker| {
+        let starts = |pod| is_new(pod) && pod.is_starting() && broker.has_answered();
+        voters(observed).is_some_and(|voters| {
+            !voters.contains(&broker.ordinal) || broker.pod.as_ref().is_some_and(starts)
+        })
+    };
+    let mut pods = observed.brokers.iter().flat_map(|broker| &broker.pod);
+    let mut drained = observed.claims().filter_map(|claim| claim.empty_since);
+    (pods.any(is_new) || drained.any(is_recent))
+        && observed
+            .desired_brokers()
+            .all(|broker| !broker.is_unavailable() || joins(broker))
 }

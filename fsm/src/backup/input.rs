@@ -23,6 +23,8 @@ impl Input<'_> {
         if let Some(missed) = &findings.missed {
             decision = missed.report(decision, observed, subject.key);
         }
-        findings.job.apply(decision, observed.running.is_some())
+        let records = |step: &mut Step| matches!(step, Step::Note(_));
+        let is_running = observed.running.is_some();
+        findings.job.apply(decision, is_running, records)
     }
 }

@@ -7,6 +7,7 @@ use super::step::Step;
 use super::subscription::SharedGroups;
 use crate::access::Confirmation;
 use crate::decision::Decision;
+use crate::facts::Cluster;
 use crate::reason::Cause;
 use crate::retention::{Losses, report_risks};
 use crate::warning::Warning;
@@ -41,7 +42,10 @@ impl Input<'_> {
             findings,
         } = *self;
         let mut decision = subject.name_cluster(decide(observed, &findings.rollout, subject.now));
-        decision = findings.login.hold(decision);
+        // Workers that have to stop need no login.
+        if observed.deletion.is_none() && observed.cluster != Cluster::NotAllowed {
+            decision = findings.login.hold(decision);
+        }
         if let Some(losses) = &findings.undelivered {
             decision = losses.report(decision);
         }

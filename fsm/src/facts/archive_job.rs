@@ -16,8 +16,16 @@ pub struct ArchiveJob {
 }
 
 impl ArchiveJob {
-    pub(crate) fn apply<S>(&self, mut decision: Decision<S>, is_running: bool) -> Decision<S> {
+    /// A step that records a result needs no login, and must run before the Job can be deleted.
+    pub(crate) fn apply<S>(
+        &self,
+        mut decision: Decision<S>,
+        is_running: bool,
+        records: fn(&mut S) -> bool,
+    ) -> Decision<S> {
+        let results: Vec<S> = decision.steps.extract_if(.., records).collect();
         decision = self.login.hold(decision);
+        decision.steps.splice(..0, results);
         if is_running {
             // No watch reports the Job's progress.
             decision = decision.look_again_in(Duration::from_secs(10));

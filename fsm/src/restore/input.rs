@@ -29,6 +29,8 @@ impl Input<'_> {
         let decision = subject.name_cluster(decide(observed, subject.now));
         let lacks = findings.incomplete.as_deref();
         let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks);
-        findings.job.apply(decision, observed.running.is_some())
+        let records = |step: &mut Step| matches!(step, Step::Note(_));
+        let is_running = observed.running.is_some();
+        findings.job.apply(decision, is_running, records)
     }
 }

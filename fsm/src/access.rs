@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::decision::{ConditionType, Decision};
+use crate::guard::is_on;
 use crate::phase::Kind;
 use crate::reason::{Cause, Reason};
 use crate::warning::{Warning, mention};
@@ -105,6 +106,7 @@ impl Confirmation {
     /// so that none of its pods is refused.
     pub fn hold<S>(self, mut decision: Decision<S>) -> Decision<S> {
         let obstacle = self.obstacle("the login of this object");
+        let obstacle = obstacle.filter(|it| is_on::<Self>(it.reason));
         let Some(cause) = obstacle.filter(|_| !decision.steps.is_empty()) else {
             return decision;
         };

@@ -17,8 +17,27 @@ pub struct Guard<O: ?Sized> {
 impl<O: ?Sized> Guard<O> {
     pub fn check(&self, observed: &O) -> Option<Cause> {
         let message = (self.refuses)(observed)?;
-        Some(Cause::new(self.reason, message))
+        is_on::<O>(self.reason).then(|| Cause::new(self.reason, message))
     }
+}
+
+#[cfg(all(feature = "guard-switch", not(debug_assertions)))]
+compile_error!("the feature guard-switch is for tests only");
+
+#[cfg(feature = "guard-switch")]
+thread_local! {
+    /// The guard that is off on this thread: the name of the type that it checks, and its reason.
+    pub static OFF: std::cell::Cell<Option<(&'static str, Reason)>> = const { std::cell::Cell::new(None) };
+}
+
+/// Whether the guard of an `O` with this reason applies: always, except in `cargo xtask guards`.
+#[allow(unused_variables, clippy::extra_unused_type_parameters)]
+pub(crate) fn is_on<O: ?Sized>(reason: Reason) -> bool {
+    #[cfg(feature = "guard-switch")]
+    if OFF.get() == Some((std::any::type_name::<O>(), reason)) {
+        return false;
+    }
+    true
 }
 
 /// Joins the problems into one message. `None` if there are none.

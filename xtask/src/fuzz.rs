@@ -11,6 +11,7 @@ use crate::{checkout, paths};
 /// The randomized tests: package folder, package name, test program, and a filter for test names.
 const RANDOM: &[(&str, &str, &str, &str)] = &[
     ("fsm", "rivven-fsm", "all", "properties::"),
+    ("fsm", "rivven-fsm", "all", "sequences::"),
     ("fsm", "rivven-fsm", "all", "input::"),
     ("", "rivven-operator", "model", "extreme_values::"),
     ("", "rivven-operator", "unit", "is_handled_or_refused"),

@@ -8,6 +8,7 @@ mod debian;
 mod demo;
 mod fuzz;
 mod generate;
+mod guards;
 mod images;
 mod kubernetes;
 mod paths;
@@ -71,6 +72,11 @@ enum Task {
         /// For how many minutes.
         #[arg(default_value_t = 10)]
         minutes: u64,
+    },
+    /// Switches off one guard at a time, and names the safety property that then fails.
+    Guards {
+        /// Only the guards whose kind, group or reason contains this, such as `ReplicaOutOfSync`.
+        name: Option<String>,
     },
     /// Runs the end-to-end tests. The local Kubernetes stays up, so that the next run is quick.
     E2e {
@@ -205,6 +211,7 @@ fn run(task: Task) -> Result<()> {
         Task::Demo { pipeline } => demo::run(pipeline),
         Task::Test { only, long } => test::run(only.as_deref(), long),
         Task::Fuzz { minutes } => fuzz::run(minutes),
+        Task::Guards { name } => guards::run(name.as_deref()),
         Task::E2e { names, release } => test::end_to_end::run(&names, release),
         Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes, true),

@@ -6,6 +6,7 @@
 use super::facts::{Broker, Claim, Observation, ReclaimPolicy};
 use super::step::Step;
 use crate::decision::{ConditionType, Decision};
+use crate::guard::is_on;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
@@ -43,7 +44,7 @@ pub fn records_at_risk(observed: &Observation) -> Option<Cause> {
     let claims: Vec<String> = at_risk(observed)
         .map(|(_, claim)| with_volume(claim))
         .collect();
-    if claims.is_empty() {
+    if claims.is_empty() || !is_on::<Claim>(Reason::VolumeClaimDeleted) {
         return None;
     }
     let message = format!(

@@ -8,7 +8,7 @@ use super::observation::{Observation, Rotation};
 use crate::access::Confirmation;
 use crate::decision::{ConditionType, Decision};
 use crate::facts::{Cluster, Presence};
-use crate::guard::joined;
+use crate::guard::{is_on, joined};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 
@@ -64,7 +64,8 @@ pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let password = observed.password_problem.iter();
     refusals.extend(password.map(|why| Cause::new(Reason::PrerequisiteMissing, why)));
     let refusal = joined(&refusals);
-    let decision = match (obstacle(observed), next_step(observed, now), &refusal) {
+    let obstacle = obstacle(observed).filter(|it| is_on::<Observation>(it.reason));
+    let decision = match (obstacle, next_step(observed, now), &refusal) {
         (Some(cause), ..) => waiting(observed, cause),
         (None, Some(step), _) => act(observed, step),
         (None, None, Some(refusal)) => waiting(observed, refusal.clone()),
@@ -181,7 +182,7 @@ fn deletion(observed: &Observation) -> Decision<Step> {
         _ if !observed.has_logins => None,
         _ => (observed.confirmation).obstacle(&format!("the revocation of the login {login}")),
     };
-    if let Some(cause) = obstacle {
+    if let Some(cause) = obstacle.filter(|it| is_on::<Confirmation>(it.reason)) {
         return Decision::waiting(Kind::User, recorded, phase, cause).look_again_in(RETRY);
     }
     let message = format!("the login {login} is revoked");
@@ -190,11 +191,7 @@ fn deletion(observed: &Observation) -> Decision<Step> {
 }
 
 fn changing(observed: &Observation) -> Phase {
-    if observed.recorded.is_some_and(Phase::has_served) {
-        Phase::Upgrading
-    } else {
-        Phase::Provisioning
-    }
+    Phase::Upgrading.if_served(observed.recorded)
 }
 
 fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {

@@ -26,6 +26,8 @@ mod planners;
 mod properties;
 mod reasons;
 mod retention;
+mod scaling_phase;
+mod sequences;
 mod state_space;
 mod topics;
 mod undelivered;

@@ -1,6 +1,7 @@
 //! The spec fields that decisions depend on, and the result of the spec's admission. The other fields
 //! only affect the rendered objects.
 
+use crate::guard::is_on;
 use crate::reason::Cause;
 
 /// The features of a broker version. The operator lists them by version in `src/broker/capabilities.rs`.
@@ -104,7 +105,7 @@ impl Admission {
     /// check.
     #[must_use]
     pub fn after_pod_check(self, refusal: Option<&Cause>) -> Self {
-        match (self, refusal) {
+        match (self, refusal.filter(|it| is_on::<Self>(it.reason))) {
             (Self::Accepted, Some(refusal)) => Self::Kept(vec![refusal.clone()]),
             (admission, _) => admission,
         }

@@ -8,12 +8,13 @@ use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::restore;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
+use crate::guard::is_on;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
 pub fn plan(observed: &Observation) -> Plan {
     let blocked = blocking_object(observed).or_else(|| blocking_volume(observed));
-    if let Some(blocked) = blocked {
+    if let Some(blocked) = blocked.filter(|it| is_on::<Object>(it.reason)) {
         return Plan::Wait {
             on: vec![blocked],
             look_again: None,

@@ -329,7 +329,7 @@ impl ConnectWorld {
         Ok(decision)
     }
 
-    fn run(&mut self, step: &Step) -> Result<(), String> {
+    pub fn run(&mut self, step: &Step) -> Result<(), String> {
         let runs = self.o.placement.runs.clone();
         match step {
             Step::AddFinalizer => self.o.finalizer = true,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::order::NextRestart;
 use crate::cluster::facts::{Answer, Broker};
+use crate::guard::is_on;
 use crate::reason::{Cause, Reason};
 use crate::window;
 
@@ -32,7 +33,7 @@ impl RestartGuard {
             AppliesTo::Serving => !next.broker.is_unavailable(),
             AppliesTo::Unavailable => next.broker.is_unavailable(),
         };
-        if !applies {
+        if !applies || !is_on::<NextRestart<'_>>(self.reason) {
             return None;
         }
         let message = (self.refuses)(next)?;

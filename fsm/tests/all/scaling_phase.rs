@@ -1,0 +1,34 @@
+//! The end of a scaling is no fault, and hides none.
+
+use chrono::TimeDelta;
+use rivven_fsm::Phase::{Degraded, Ready, Scaling};
+use rivven_fsm::cluster::{Observation, Partitions, decide};
+
+use crate::common::{State, WANTED, cluster, knows, members, now, partition, pod};
+
+#[test]
+fn a_new_voter_may_be_late_but_a_failure_beside_it_is_degraded() {
+    let phase = |change: fn(&mut Observation)| {
+        let mut seen = cluster(&[State::Well; 4]);
+        (seen.recorded, seen.brokers[3].pod) = (Some(Scaling), Some(pod(3, WANTED, false)));
+        change(&mut seen);
+        decide(&seen, seen.seen_at).phase
+    };
+    assert_eq!(phase(|_| {}), Scaling);
+    assert_eq!(phase(|it| it.recorded = Some(Ready)), Degraded);
+    assert_eq!(phase(|it| it.brokers[0].pod = None), Degraded);
+    assert_eq!(
+        phase(|it| it.partitions = Partitions::Known([partition(0, &[0], &[], 1)].into())),
+        Degraded
+    );
+}
+
+#[test]
+fn members_that_keep_disagreeing_are_degraded() {
+    let mut seen = cluster(&[State::Well; 4]);
+    seen.recorded = Some(Scaling);
+    knows(&mut seen, 0, members(3));
+    assert_eq!(decide(&seen, now()).phase, Scaling);
+    seen.seen_at += TimeDelta::minutes(10);
+    assert_eq!(decide(&seen, seen.seen_at).phase, Degraded);
+}

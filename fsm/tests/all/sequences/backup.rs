@@ -1,0 +1,165 @@
+//! A backup with a first Job, a CronJob and a continuous backup.
+
+use std::time::Duration;
+
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::backup::guards::GUARDS;
+use rivven_fsm::backup::{Findings, Input, Object, Observation, RequestedSpec, Step};
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::{Decision, Kind, Phase, Subject};
+
+use super::catalog::Property::{
+    HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
+};
+use super::run::Checks;
+use super::shared::{foreign, missing_secret, stopped, text, unavailable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::backups::{a_backup, saved};
+use crate::common::connects::{pod, ready_cluster};
+use crate::common::now;
+
+#[derive(Clone)]
+pub struct Backup {
+    seen: Observation,
+    findings: Findings,
+    /// The Job, the CronJob and the Deployment, in the order of [`Object`].
+    objects: [Presence; 3],
+    /// A run is to start, or to be retried.
+    is_due: bool,
+    lost_records: u64,
+}
+
+impl World for Backup {
+    const KIND: Kind = Kind::Backup;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events! { |w, n|
+        "the spec changes" => w.objects = [Presence::Surplus { uid: text() }, Presence::Drifted, Presence::Drifted],
+        "suspend is set" => w.seen.requested.suspended = true,
+        "a run is due" => w.is_due = w.seen.noted.is_some() || w.is_due,
+        "a run is skipped" => w.seen.due = Some(now() - Duration::from_hours(2)),
+        "an object is deleted" => w.objects[n as usize % 3] = Presence::Missing,
+        "somebody else takes an object's name" => w.objects[n as usize % 3] = foreign(),
+        "the broker loses records" => (w.lost_records, w.findings.protected) = (w.lost_records + 1, vec![text()]),
+        "records expire before they are saved" => w.findings.missed.get_or_insert_default().records = 1,
+        "a run is incomplete" => (w.findings.incomplete, w.findings.not_pruned) = (Some(text()), Some(text())),
+        "the continuous backup is {n} minutes behind" => {
+            w.findings.follower.get_or_insert_default().behind = Duration::from_mins(n.into());
+            (w.findings.is_unrecorded, w.findings.recoverable_until) = (true, Some(now()));
+        },
+        "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
+        "the spec asks for something unsupported" => w.seen.requested.unsupported = vec![text()],
+        "the spec becomes risky" => (w.findings.job.not_allowed, w.findings.job.on_broker_volume) = (vec![text()], Some(text())),
+        "a Secret is deleted" => w.seen.prerequisites = missing_secret(),
+        "the object is deleted" => w.seen.deletion = true,
+        "the attempt fails" => w.seen.failed = w.seen.running.take(),
+        "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
+        "the policy becomes too large" => w.findings.job.login = Confirmation::LeftOut,
+        "the cluster is stopped" => w.seen.cluster = stopped(),
+        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+    };
+    const ACTORS: &[Event<Self>] = events! { |w, n|
+        "the attempt succeeds" => if w.seen.running.take().is_some() {
+            (w.seen.unnoted, w.seen.failed) = (Some(saved(10, w.lost_records)), None);
+            (w.seen.due, w.is_due) = (None, false);
+        },
+        "an attempt starts" => if w.is_due || w.seen.last().is_some_and(|it| it.new_gaps > 0) {
+            w.seen.running = Some(pod(true, false));
+        },
+    };
+    const STARTS: &[Script] = &[&[], &[SETTLE]];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[
+        (&[SETTLE], &[("the spec changes", 0)], &[]),
+        (&[SETTLE], &[("a run is due", 0)], &[]),
+    ];
+
+    fn new() -> Self {
+        let mut findings = Findings::default();
+        findings.job.login = Confirmation::Confirmed;
+        Self {
+            seen: a_backup(|it| (it.noted, it.due) = (None, None)),
+            findings,
+            objects: [const { Presence::Missing }; 3],
+            is_due: false,
+            lost_records: 0,
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        let seen = &mut self.seen;
+        let desired: &[Object] = match seen.last() {
+            None => &[Object::Job],
+            Some(_) => &[Object::CronJob, Object::Follower],
+        };
+        seen.recorded = recorded;
+        seen.objects = desired
+            .iter()
+            .map(|it| (*it, self.objects[*it as usize].clone()))
+            .collect();
+        let decision = Input::new(subject, seen, &self.findings).decide();
+        checks.guards("spec", GUARDS, seen);
+        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        checks.require(
+            ResultsAreRecorded,
+            seen.unnoted.is_none()
+                || seen.deletion
+                || matches!(decision.steps[..], [Step::Note(_), ..]),
+        );
+        let found = &self.findings;
+        let is_whole =
+            found.protected.is_empty() && found.missed.is_none() && found.incomplete.is_none();
+        checks.require(
+            HonestStatus,
+            decision.phase != Phase::Ready
+                || (is_whole && seen.last().is_some() && seen.failed.is_none()),
+        );
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        let seen = &mut self.seen;
+        match step {
+            Step::Note(success) => {
+                (seen.noted, seen.unnoted) = (Some(success.clone()), None);
+                self.findings.is_unrecorded = false;
+            }
+            Step::Delete { object, .. } => self.objects[*object as usize] = Presence::Missing,
+            Step::Apply(object) => {
+                checks.require(
+                    ValidSpec,
+                    seen.requested.problems.is_empty() && seen.requested.unsupported.is_empty(),
+                );
+                checks.require(PodsCanStart, seen.prerequisites.is_empty());
+                checks.require(
+                    LoginFirst,
+                    self.findings.job.login == Confirmation::Confirmed,
+                );
+                checks.require(
+                    OnlyOwnObjects,
+                    seen.objects.iter().all(|it| it.1 != foreign()),
+                );
+                checks.require(RunsOnce, *object != Object::Job || seen.last().is_none());
+                self.objects[*object as usize] = Presence::Current;
+                self.is_due |= *object == Object::Job;
+            }
+        }
+    }
+
+    fn repair(&mut self) {
+        (self.seen.requested, self.findings) = (RequestedSpec::default(), Self::new().findings);
+        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(), Vec::new());
+        self.is_due |= self.seen.last().is_some();
+        for object in self.objects.iter_mut().filter(|it| **it == foreign()) {
+            *object = Presence::Missing;
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.seen.deletion
+    }
+}

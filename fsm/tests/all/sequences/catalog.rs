@@ -1,0 +1,336 @@
+//! The properties, and what each guard is for. `docs/reference/guards.md` is generated from this file.
+
+use std::any::type_name;
+
+use rivven_fsm::Phase::{self, Degraded, Pending, Provisioning, Ready, Scaling, Upgrading};
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::{Kind, Reason, backup, cluster, connect, restore, topic, user};
+
+macro_rules! properties {
+    ($($name:ident: $text:literal,)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Property { $($name,)+ }
+
+        impl Property {
+            pub const ALL: &[Self] = &[$(Self::$name),+];
+
+            pub const fn text(self) -> &'static str {
+                match self { $(Self::$name => $text,)+ }
+            }
+        }
+    };
+}
+
+properties! {
+    LegalTransitions: "The phase changes only along the transition table, and is Terminating exactly during a deletion.",
+    HonestStatus: "Ready is reported only for an object that works, and a loss is never hidden.",
+    OwnPhase: "Without a fault, one change goes from Ready through its own phase back to Ready, and through no other.",
+    Convergence: "When the faults end, the object becomes Ready and idle, or its deletion completes.",
+    PauseStopsWrites: "A paused object gets no step.",
+    ValidSpec: "Nothing runs with a spec that is invalid, or that would be carried out only in part.",
+    WithinPolicy: "Nothing runs that the installation or the cluster's owner forbids.",
+    PodsCanStart: "No pod is created or changed while it is known to lack something.",
+    OnlyOwnObjects: "Nothing is built on or written to an object, volume or topic that may belong to somebody else.",
+    OneStore: "The brokers of a cluster hold one set of records, with room for every replica.",
+    SecureAsRequested: "Brokers never run without the TLS or the logins that the spec requests.",
+    BrokersStayConnected: "Old and new brokers can reach each other during a rollout.",
+    VolumesFitSpec: "The spec in force never asks for a smaller volume or another storage class.",
+    ReadableFormat: "The version rises by one release at a time, and falls only in a rollback or when forced.",
+    HaltContainsDamage: "A revision that has failed reaches no further broker, and a halt restarts none of several.",
+    FormsOnce: "A cluster is bootstrapped once, while all its brokers run.",
+    OneBrokerAtATime: "No broker restarts while another does, and none that serves while another is down.",
+    HandoverFirst: "The controller's leader hands over before it restarts.",
+    EnoughReplicas: "No broker that serves restarts, and no member changes, while a remaining replica is behind.",
+    AgreedTimes: "A broker that serves restarts only in a maintenance window, and after `minReadySeconds`.",
+    OneMembershipChange: "The voters change only after those that run have learned of the previous change.",
+    MajorityStays: "The voters change only while those that stay serve, and so that a majority runs.",
+    RecordsStay: "No step destroys records unless that was requested.",
+    LoginFirst: "No pod or application gets a login before the proxy accepts it.",
+    RevokedFirst: "A user is gone only when the proxy has dropped its login.",
+    RunsOnce: "No connector runs on two workers, and no finished Job runs again.",
+    ResultsAreRecorded: "The result of a Job is recorded before any other step.",
+}
+
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// This property fails without the guard.
+    Upholds(Property),
+    /// No property does.
+    Other(&'static str),
+}
+
+/// The guards that protect the same steps.
+pub struct Group {
+    pub kind: Kind,
+    pub name: &'static str,
+    /// The name of the type that the guards check. With a reason, it identifies a guard.
+    pub checks: fn() -> &'static str,
+    pub steps: &'static [&'static str],
+    pub transitions: &'static [(Phase, Phase)],
+    pub guards: &'static [(Reason, Purpose)],
+}
+
+pub fn groups(kind: Kind) -> impl Iterator<Item = &'static Group> {
+    GROUPS.iter().filter(move |group| group.kind == kind)
+}
+
+macro_rules! guards {
+    (@ $property:ident) => { Purpose::Upholds(Property::$property) };
+    (@ $other:literal) => { Purpose::Other($other) };
+    ($($reason:ident => $purpose:tt,)+) => { &[$((Reason::$reason, guards!(@ $purpose))),+] };
+}
+
+const GROUPS: &[Group] = &[
+    Group {
+        kind: Kind::Cluster,
+        name: "spec",
+        checks: type_name::<cluster::Candidate>,
+        steps: &["Apply"],
+        transitions: &[
+            (Pending, Provisioning),
+            (Ready, Scaling),
+            (Ready, Upgrading),
+        ],
+        guards: guards! {
+            InvalidSpec => ValidSpec,
+            NotAllowedByInstallation => WithinPolicy,
+            BrokerCannotCluster => OneStore,
+            BrokerCannotServeTls => SecureAsRequested,
+            BrokerCannotAuthenticate => SecureAsRequested,
+            NotSupportedByOperator => ValidSpec,
+            PrerequisiteMissing => PodsCanStart,
+            CertificateInvalid => PodsCanStart,
+            CertificateNotTrusted => BrokersStayConnected,
+            TlsSwitchRefused => BrokersStayConnected,
+            StorageShrinkRefused => VolumesFitSpec,
+            StorageClassChangeRefused => VolumesFitSpec,
+            ScaleRefused => OneStore,
+            DowngradeRefused => ReadableFormat,
+            VersionSkipRefused => ReadableFormat,
+            RolloutHalted => HaltContainsDamage,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "pod check",
+        checks: type_name::<cluster::Admission>,
+        steps: &["Apply"],
+        transitions: &[(Ready, Upgrading)],
+        guards: guards! {
+            PodCheckFailed => PodsCanStart,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "objects",
+        checks: type_name::<cluster::Object>,
+        steps: &["Apply", "AdoptVolume"],
+        transitions: &[(Pending, Provisioning)],
+        guards: guards! {
+            NameCollision => OnlyOwnObjects,
+            Unreadable => OnlyOwnObjects,
+            StaleVolume => OnlyOwnObjects,
+            WaitingForDeletion => PodsCanStart,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "formation",
+        checks: type_name::<cluster::Observation>,
+        steps: &["Bootstrap", "MarkFormed"],
+        transitions: &[(Provisioning, Ready)],
+        guards: guards! {
+            StaleVolume => OnlyOwnObjects,
+            BrokersStarting => FormsOnce,
+            Forming => FormsOnce,
+            MembershipLost => FormsOnce,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "restart",
+        checks: type_name::<cluster::plan::rollout::NextRestart<'_>>,
+        steps: &["ElectLeaders", "TransferController", "RestartPod"],
+        transitions: &[(Upgrading, Ready)],
+        guards: guards! {
+            Paused => "A better message: a paused cluster gets no step anyway.",
+            RolloutHalted => HaltContainsDamage,
+            BrokerRestarting => "Fewer requests: a pod that is stopping is not evicted again.",
+            TokenRefused => HandoverFirst,
+            BrokerSilent => HandoverFirst,
+            BrokerNotReady => HandoverFirst,
+            AnotherBrokerDown => OneBrokerAtATime,
+            BrokersStarting => OneBrokerAtATime,
+            PartitionsUnknown => EnoughReplicas,
+            LoginRefused => EnoughReplicas,
+            ReplicaOutOfSync => EnoughReplicas,
+            BrokerSettling => AgreedTimes,
+            OutsideMaintenanceWindow => AgreedTimes,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "scaling",
+        checks: type_name::<cluster::Observation>,
+        steps: &[
+            "Scale",
+            "AddLearner",
+            "ChangeVoters",
+            "TransferController",
+            "NoteMoves",
+            "Reassign",
+            "NoteEmpty",
+        ],
+        transitions: &[(Scaling, Ready)],
+        guards: guards! {
+            MembershipDiffers => OneMembershipChange,
+            AnotherBrokerDown => MajorityStays,
+            RevisionOutdated => "A predictable order: a rollout ends before a healthy broker is removed.",
+            PartitionsUnknown => EnoughReplicas,
+            ReplicaOutOfSync => EnoughReplicas,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "deleted claims",
+        checks: type_name::<cluster::Claim>,
+        steps: &[
+            "RestartPod",
+            "Scale",
+            "OrphanStatefulSet",
+            "DeleteStatefulSet",
+            "DeletePod",
+        ],
+        transitions: &[(Degraded, Ready), (Degraded, Pending)],
+        guards: guards! {
+            VolumeClaimDeleted => RecordsStay,
+        },
+    },
+    Group {
+        kind: Kind::Topic,
+        name: "spec",
+        checks: type_name::<topic::Observation>,
+        steps: &["Claim", "Create", "Empty", "Grow", "Configure"],
+        transitions: &[
+            (Pending, Provisioning),
+            (Ready, Scaling),
+            (Ready, Upgrading),
+        ],
+        guards: guards! {
+            InvalidSpec => ValidSpec,
+            BrokerCannotReplicate => ValidSpec,
+            NotEnoughBrokers => ValidSpec,
+            TopicConflict => OnlyOwnObjects,
+            TopicExists => OnlyOwnObjects,
+            AdoptionNotAllowed => WithinPolicy,
+            Unreadable => OnlyOwnObjects,
+            PartitionShrinkRefused => HonestStatus,
+            ReplicationChangeRefused => HonestStatus,
+        },
+    },
+    Group {
+        kind: Kind::Connect,
+        name: "spec",
+        checks: type_name::<connect::Observation>,
+        steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
+        transitions: &[
+            (Pending, Provisioning),
+            (Ready, Scaling),
+            (Ready, Upgrading),
+        ],
+        guards: guards! {
+            InvalidSpec => ValidSpec,
+            NotAllowedByInstallation => WithinPolicy,
+            NotSupportedByOperator => ValidSpec,
+            PrerequisiteMissing => PodsCanStart,
+            NameCollision => OnlyOwnObjects,
+        },
+    },
+    Group {
+        kind: Kind::Connect,
+        name: "login",
+        checks: type_name::<Confirmation>,
+        steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
+        transitions: &[(Provisioning, Ready), (Scaling, Ready), (Upgrading, Ready)],
+        guards: guards! {
+            WaitingForProxy => LoginFirst,
+            TooManyAcls => LoginFirst,
+        },
+    },
+    Group {
+        kind: Kind::Backup,
+        name: "spec",
+        checks: type_name::<backup::Observation>,
+        steps: &["Apply", "Delete"],
+        transitions: &[(Pending, Provisioning)],
+        guards: guards! {
+            InvalidSpec => ValidSpec,
+            NotSupportedByOperator => ValidSpec,
+            PrerequisiteMissing => PodsCanStart,
+            NameCollision => OnlyOwnObjects,
+        },
+    },
+    Group {
+        kind: Kind::Backup,
+        name: "login",
+        checks: type_name::<Confirmation>,
+        steps: &["Apply", "Delete"],
+        transitions: &[(Provisioning, Ready)],
+        guards: guards! {
+            WaitingForProxy => LoginFirst,
+            TooManyAcls => LoginFirst,
+        },
+    },
+    Group {
+        kind: Kind::Restore,
+        name: "spec",
+        checks: type_name::<restore::Observation>,
+        steps: &["Apply", "Delete"],
+        transitions: &[(Pending, Provisioning), (Ready, Provisioning)],
+        guards: guards! {
+            InvalidSpec => ValidSpec,
+            NotSupportedByOperator => ValidSpec,
+            PrerequisiteMissing => PodsCanStart,
+            NameCollision => "A better message: the restore would wait for a Job that is never created.",
+        },
+    },
+    Group {
+        kind: Kind::Restore,
+        name: "login",
+        checks: type_name::<Confirmation>,
+        steps: &["Apply", "Delete"],
+        transitions: &[(Provisioning, Ready)],
+        guards: guards! {
+            WaitingForProxy => LoginFirst,
+            TooManyAcls => LoginFirst,
+        },
+    },
+    Group {
+        kind: Kind::User,
+        name: "Secret",
+        checks: type_name::<user::Observation>,
+        steps: &[
+            "Apply",
+            "StagePassword",
+            "PromotePassword",
+            "ExpirePassword",
+        ],
+        transitions: &[(Pending, Provisioning), (Ready, Upgrading)],
+        guards: guards! {
+            AuthenticationOff => ValidSpec,
+            NamespaceNotAllowed => WithinPolicy,
+            NameCollision => OnlyOwnObjects,
+            Unreadable => OnlyOwnObjects,
+        },
+    },
+    Group {
+        kind: Kind::User,
+        name: "deletion",
+        checks: type_name::<Confirmation>,
+        steps: &["RemoveFinalizer"],
+        transitions: &[],
+        guards: guards! {
+            WaitingForProxy => RevokedFirst,
+        },
+    },
+];

@@ -1,0 +1,155 @@
+//! What Kubernetes and the brokers do by themselves. Each does one thing at a time, so that the
+//! operator sees the states in between.
+
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, is_placeholder};
+use rivven_fsm::cluster::{Claim, Container, Pod, PodResize, Resize, Unschedulable, Usage};
+
+use super::state::{BROKERS, Cluster, Fault, Process, Volume};
+use crate::common::{claim, pod};
+use crate::sequences::shared::text;
+use crate::sequences::world::Event;
+
+// Probes come first, so that readiness lags by a round, as it does on Kubernetes.
+pub const ACTORS: &[Event<Cluster>] = events! { |w, n|
+    "the kubelet probes broker {n}" => w.probe(n),
+    "the StatefulSet controller syncs broker {n}" => w.stateful_set_controller(n),
+    "the storage syncs volume {n}" => w.storage(n),
+    "the kubelet syncs broker {n}" => w.kubelet(n),
+    "broker {n} talks to the others" => w.replicate(n),
+    "the backup syncs" => {
+        w.operations.rebuild.backup_running = w.operations.rebuild.mode.is_some() && !w.operations.rebuild.stage.suspends_backups();
+        if w.process(0).volume == Volume::BeingRestored {
+            w.processes[0].volume = Volume::Restored;
+        }
+    },
+};
+
+impl Cluster {
+    fn probe(&mut self, n: u32) {
+        let ready = self.works(n) && (!self.is_clustered() || self.members.voters.contains(&n));
+        let now = self.objects.seen_at;
+        self.edit_pod(n, |pod| {
+            if pod.ready != ready {
+                (pod.ready, pod.ready_changed) = (ready, Some(now));
+            }
+        });
+    }
+
+    fn stateful_set_controller(&mut self, n: u32) {
+        let has_pods = (0..BROKERS).any(|n| self.pod(n).is_some());
+        self.objects
+            .stateful_set
+            .take_if(|set| set.deleting && !has_pods);
+        let (Some(set), Some(spec)) = (&mut self.objects.stateful_set, &self.history.accepted)
+        else {
+            return;
+        };
+        let revision = set.update_revision.get_or_insert_with(|| spec.revision());
+        if set.deleting || n >= set.replicas {
+            return self.edit_pod(n, |pod| pod.terminating = true);
+        }
+        let broker = &mut self.objects.brokers[n as usize];
+        let volume = broker.claim.get_or_insert_with(|| Claim {
+            requested: set.claim_bytes,
+            volume: self
+                .operations
+                .rebuild
+                .creates_placeholders
+                .then(|| NO_VOLUME.to_owned()),
+            ..claim(n, true, false)
+        });
+        if broker.pod.is_none() && !volume.deleting {
+            self.pods_created += 1;
+            broker.pod = Some(Pod {
+                uid: format!("pod-{}", self.pods_created),
+                created: self.objects.seen_at,
+                ..pod(n, revision, false)
+            });
+            let process = &mut self.processes[n as usize];
+            (process.memory, process.refuses_writes) = (spec.pod.memory, false);
+        }
+    }
+
+    fn storage(&mut self, n: u32) {
+        let broker = &mut self.objects.brokers[n as usize];
+        let is_used = broker
+            .pod
+            .as_ref()
+            .is_some_and(|pod| pod.unschedulable.is_none());
+        match &mut broker.claim {
+            Some(it) if it.deleting && !is_used => {
+                (broker.claim, self.processes[n as usize]) = (None, Process::default());
+            }
+            Some(it) if it.capacity >= Some(it.requested) || is_placeholder(it) => {}
+            Some(it) if it.bound && self.is_storage_broken => {
+                it.resize = Resize::Failed { why: text() }
+            }
+            Some(it) if it.bound && self.operations.without_resizer.contains(&n) => {}
+            Some(it) => {
+                (it.bound, it.capacity) = (true, Some(it.requested));
+                (it.resize, it.usage) = (Resize::NotReported, Usage::NotRead);
+            }
+            None => {}
+        }
+    }
+
+    pub fn kubelet(&mut self, n: u32) {
+        let (broker, process) = (
+            &mut self.objects.brokers[n as usize],
+            &mut self.processes[n as usize],
+        );
+        broker.pod.take_if(|pod| pod.terminating);
+        let Some(pod) = &mut broker.pod else { return };
+        if broker.claim.as_ref().is_none_or(is_placeholder) {
+            pod.unschedulable = Some(Unschedulable {
+                message: text(),
+                since: pod.created,
+            });
+        } else if pod.revision.ends_with("broken") || process.fault == Some(Fault::Down) {
+            (pod.ready, pod.restarts, pod.unschedulable) = (false, 1, None);
+            pod.container = Container::Waiting {
+                reason: "CrashLoopBackOff".to_owned(),
+                message: text(),
+            };
+        } else if broker.claim.as_ref().is_some_and(|it| it.bound) {
+            (pod.container, pod.unschedulable) = (Container::Running, None);
+        }
+        if let (Some(PodResize::InProgress), Some(spec)) =
+            (self.operations.resizes.get(&n), &self.history.accepted)
+        {
+            process.memory = spec.pod.memory;
+        }
+    }
+
+    /// The broker wins a due election, learns the members, and catches up or falls behind.
+    pub fn replicate(&mut self, n: u32) {
+        if self.working_leader().is_none() && self.works(n) && self.members.voters.contains(&n) {
+            self.leader = Some(n);
+        }
+        if self.working_leader().is_none() {
+            return;
+        }
+        let follows =
+            self.runs(n) && self.is_member(n) && self.process(n).fault != Some(Fault::Slow);
+        if (follows || self.leader == Some(n))
+            && self.process(n).members.as_ref() != Some(&self.members)
+        {
+            self.processes[n as usize].members = Some(self.members.clone());
+        }
+        for partition in self
+            .partitions
+            .iter_mut()
+            .filter(|it| it.replicas.contains(&n))
+        {
+            if follows && !partition.in_sync.contains(&n) {
+                partition.in_sync.push(n);
+            } else if !follows && partition.in_sync.len() > 1 {
+                partition.in_sync.retain(|other| *other != n);
+                partition.leader = partition
+                    .leader
+                    .filter(|it| *it != n)
+                    .or(partition.in_sync.first().copied());
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! What users do to a cluster, and what goes wrong.
+
+use std::time::Duration;
+
+use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::cluster::rebuild::Mode;
+use rivven_fsm::cluster::{
+    AutoExpand, Certificate, Deletion, Exposure, Figures, Partitions, PodResize, Presence,
+    ReclaimPolicy, RejectedRequest, RequestedSpec, Trimmer, Usage,
+};
+use rivven_fsm::retention::Enforcement;
+use rivven_fsm::{Cause, Reason};
+
+use super::state::{BROKERS, Cluster, Fault, GIB, Volume};
+use crate::common::situations::nightly;
+use crate::common::{claim, standalone};
+use crate::sequences::shared::{foreign, missing_secret, text, unreadable};
+use crate::sequences::world::Event;
+
+pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
+    // Changes.
+    "a setting changes" => w.spec.pod.setting += 1,
+    "replicas is set to {n} + 1" => w.requested().replicas = n + 1,
+    "storage.size grows" => w.requested().storage_bytes += GIB,
+    "the memory grows" => w.spec.pod.memory += 1,
+    "the Service changes" => w.service = Presence::Drifted,
+    "the version rises by {n}" => w.change_version(n.into()),
+    "one released broker is requested" => (w.requested().replicas, w.spec.candidate.capabilities) = (1, standalone()),
+    "paused is toggled" => w.objects.paused ^= true,
+    "stopped is toggled" => w.operations.stopped ^= true,
+    "rebalance is set" => w.objects.rebalance = true,
+    "scaleInPolicy becomes Retain" => w.objects.scale_in = ReclaimPolicy::Retain,
+    "minReadySeconds is set" => w.objects.min_ready = Duration::from_secs(10),
+    "the maintenance window closes" => w.objects.windows = vec![nightly(w.objects.seen_at, 12)],
+    "storage.rebuild is set" => if !w.is_clustered() && w.history.accepted.is_some() {
+        w.operations.rebuild.mode = Some(if n < 3 { Mode::Automatic(Duration::from_secs(n.into())) } else { Mode::OnRequest });
+    },
+    "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),
+    "the object is deleted" => w.delete(ReclaimPolicy::Retain),
+    "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
+
+    // Changes that cannot work.
+    "a setting makes brokers crash" => w.spec.pod.crashes = true,
+    "the pod outgrows its quota" => w.spec.pod.exceeds_quota = !w.is_clustered() && w.history.accepted.is_some(),
+    "the spec becomes invalid" => w.requested().problems = vec![text()],
+    "the spec asks for something unsupported" => w.requested().unsupported = vec![text()],
+    "the spec asks for something forbidden" => w.spec.candidate.not_allowed = vec![text()],
+    "the spec names a missing Secret" => w.spec.candidate.prerequisites = missing_secret(),
+    "the spec names an invalid certificate" => w.spec.candidate.certificate_problem = Some(text()),
+    "the spec names a certificate of another CA" => w.spec.candidate.certificate_divides = Some(text()),
+    "tls is toggled" => w.requested().tls ^= true,
+    "tls is set for a version without it" => (w.requested().tls, w.spec.candidate.capabilities.tls) = (true, false),
+    "auth is set" => w.requested().auth = true,
+    "storage.size is halved" => w.requested().storage_bytes /= 2,
+    "the storage class changes" => w.requested().storage_class.push('x'),
+    "the version falls" => w.change_version(-1),
+
+    // Faults of brokers.
+    "broker {n} is evicted" => w.edit_pod(n, |pod| pod.terminating = true),
+    "broker {n} keeps crashing" => { w.fail(n, Fault::Down); w.kubelet(n); },
+    "broker {n} falls behind" => { w.fail(n, Fault::Slow); w.replicate(n); },
+    "broker {n} stops answering" => w.fail(n, Fault::Silent),
+    "broker {n} refuses the token" => w.fail(n, Fault::RefusesToken),
+    "broker {n} says that it is unhealthy" => w.fail(n, Fault::BrieflyUnhealthy),
+    "an election begins" => w.leader = None,
+    "the partitions become unreadable" => w.hidden_partitions = Some(Partitions::Unknown { why: text() }),
+    "the brokers refuse the login" => w.hidden_partitions = Some(Partitions::AccessDenied { why: text() }),
+    "broker 0 refuses writes" => w.processes[0].refuses_writes = true,
+
+    // Faults of volumes.
+    "claim {n} is deleted" => { w.edit_claim(n, |it| it.deleting = true); w.is_damaged = true; },
+    "all volumes are wiped" => {
+        for process in w.processes.iter_mut().filter(|it| it.members.is_some() || it.volume == Volume::WithCanary) {
+            (process.members, process.volume, w.is_damaged) = (None, Volume::Empty, true);
+        }
+    },
+    "volume {n} names foreign members" => if w.process(n).members.is_some() {
+        w.processes[n as usize].volume = Volume::OfAnotherCluster;
+    },
+    "an earlier cluster has left a claim" => if w.history.accepted.is_none() {
+        w.objects.brokers[0].claim = Some(claim(0, false, true));
+    },
+    "a volume with autoExpand fills" => {
+        w.objects.auto_expand = Some(AutoExpand { at_percent: 80, max_bytes: 4 * GIB });
+        w.edit_claim(0, |it| it.usage = Usage::Known(Figures { used: it.requested, capacity: it.requested, percent: 100 }));
+    },
+    "the storage cannot expand volumes" => w.is_storage_broken = true,
+    "no resizer runs" => w.operations.without_resizer = (0..BROKERS).collect(),
+    "an expansion is refused" => w.edit_claim(0, |it| it.refused = Some(RejectedRequest { message: text(), retry: n > 2 })),
+    "the backup becomes unusable" => w.operations.rebuild.backup_problem = w.operations.rebuild.mode.map(|_| text()),
+
+    // Faults in Kubernetes.
+    "the finalizer is removed" => w.objects.finalizer = false,
+    "the StatefulSet is deleted" => if let Some(set) = &mut w.objects.stateful_set { set.deleting = true; },
+    "the StatefulSet is deleted without its pods" => w.objects.stateful_set = None,
+    "somebody else takes the Service's name" => w.service = foreign(),
+    "the Service becomes unreadable" => w.service = unreadable(),
+    "the node has no room for a resize" => w.operations.resizes.insert(0, PodResize::Deferred { why: text() }),
+    "the certificate is not issued" => w.objects.certificate = Some(Certificate { awaited: Some(text()), ends_soon: false }),
+    "the certificate expires" => w.operations.certificate.get_or_insert_default().expires = Some(w.objects.seen_at),
+    "warnings apply" => w.warn(n),
+};
+
+impl Cluster {
+    fn requested(&mut self) -> &mut RequestedSpec {
+        &mut self.spec.candidate.requested
+    }
+
+    fn change_version(&mut self, by: i64) {
+        let [_, minor, _] = version_key(&self.requested().version).unwrap_or_default();
+        self.requested().version = format!("0.{}.0", minor.saturating_add_signed(by));
+    }
+
+    fn delete(&mut self, reclaim: ReclaimPolicy) {
+        let requested_at = self.objects.seen_at;
+        self.objects.deletion.get_or_insert(Deletion {
+            requested_at,
+            reclaim,
+        });
+    }
+
+    fn fail(&mut self, n: u32, fault: Fault) {
+        self.processes[n as usize].fault = Some(fault);
+    }
+
+    fn warn(&mut self, n: u32) {
+        let found = &mut self.findings;
+        match n {
+            0 => {
+                found.retention = Some(Enforcement {
+                    scope: None,
+                    segment_bytes: GIB,
+                    volume_bytes: GIB,
+                    fewest_bytes: None,
+                    failure: None,
+                });
+                (found.kept_records, found.hold) =
+                    (1, Some(Cause::new(Reason::WaitingForBackup, text())));
+            }
+            1 => {
+                (found.incomplete_restore, found.empty_restore) = (Some(text()), Some(text()));
+                (found.lost_in_rebuilds, found.not_allowed) = (vec![text()], vec![text()]);
+            }
+            2 => (found.is_audited, found.access_problems) = (true, vec![text()]),
+            3 => {
+                (found.unknown_version, found.size_without_unit) = (Some(text()), Some(text()));
+                (found.connection_limit, found.poll_interval) =
+                    (Some(text()), Some(Duration::from_mins(1)));
+            }
+            _ => {
+                self.operations.trimmer = Some(Trimmer::Omitted(text()));
+                self.objects.exposure = Some(Exposure::Outside);
+            }
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! A cluster of up to five brokers, or one released broker with its canary topic and its backup.
+
+mod actors;
+mod events;
+mod observe;
+mod safety;
+mod state;
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::Phase::{self, Pending, Provisioning, Ready, Scaling, Upgrading};
+use rivven_fsm::cluster::canary::Canary;
+use rivven_fsm::cluster::plan::rollout::{self, NextRestart};
+use rivven_fsm::cluster::plan::{formation, objects, scaling};
+use rivven_fsm::cluster::rebuild::Mode;
+use rivven_fsm::cluster::{
+    Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
+    RequestedSpec, Step, effects,
+};
+use rivven_fsm::{Decision, Kind, Reason, Subject};
+
+pub use self::state::Cluster;
+use self::state::{BROKERS, GIB, History, Members, PodSpec, Spec, Volume};
+use super::run::Checks;
+use super::shared::{foreign, unreadable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::{cluster, clustered, partition};
+
+const RELEASED: (&str, u32) = ("one released broker is requested", 0);
+const SETTING: (&str, u32) = ("a setting changes", 0);
+const CRASH: (&str, u32) = ("a setting makes brokers crash", 0);
+const STORAGE: (&str, u32) = ("storage.size grows", 0);
+const MEMORY: (&str, u32) = ("the memory grows", 0);
+const STOP: (&str, u32) = ("stopped is toggled", 0);
+
+const fn replicas(count: u32) -> (&'static str, u32) {
+    ("replicas is set to {n} + 1", count - 1)
+}
+
+impl World for Cluster {
+    const KIND: Kind = Kind::Cluster;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events::EVENTS;
+    const ACTORS: &[Event<Self>] = actors::ACTORS;
+    const STARTS: &[Script] = &[
+        &[],
+        &[SETTLE],
+        &[SETTLE, SETTING],
+        &[SETTLE, SETTING, ("broker {n} falls behind", 0)],
+        &[SETTLE, CRASH],
+        &[SETTLE, STORAGE],
+        &[SETTLE, replicas(5)],
+        &[SETTLE, replicas(2)],
+        &[RELEASED, SETTLE],
+        &[RELEASED, SETTLE, CRASH],
+        &[RELEASED, SETTLE, STORAGE],
+        &[
+            RELEASED,
+            SETTLE,
+            ("storage.rebuild is set", 0),
+            SETTLE,
+            ("claim {n} is deleted", 0),
+            ("broker {n} is evicted", 0),
+        ],
+    ];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[
+        (&[SETTLE], &[SETTING], &[Upgrading, Ready]),
+        (&[SETTLE], &[MEMORY], &[Upgrading, Ready]),
+        (
+            &[SETTLE],
+            &[("the version rises by {n}", 1)],
+            &[Upgrading, Ready],
+        ),
+        (
+            &[SETTLE],
+            &[("a restart of broker {n} is requested", 0)],
+            &[Upgrading, Ready],
+        ),
+        (&[SETTLE], &[replicas(4)], &[Scaling, Ready]),
+        (
+            &[("rebalance is set", 0), SETTLE],
+            &[replicas(5)],
+            &[Scaling, Ready],
+        ),
+        (&[replicas(5), SETTLE], &[replicas(3)], &[Scaling, Ready]),
+        (&[SETTLE], &[STORAGE], &[Scaling, Ready]),
+        (
+            &[SETTLE],
+            &[("a volume with autoExpand fills", 0)],
+            &[Scaling, Ready],
+        ),
+        (&[SETTLE], &[("the Service changes", 0)], &[]),
+        (&[SETTLE], &[("paused is toggled", 0)], &[]),
+        (&[SETTLE], &[STOP], &[Pending]),
+        (&[SETTLE, STOP, SETTLE], &[STOP], &[Provisioning, Ready]),
+        (&[RELEASED, SETTLE], &[SETTING], &[Upgrading, Ready]),
+        (&[RELEASED, SETTLE], &[MEMORY], &[Upgrading, Ready]),
+        (&[RELEASED, SETTLE], &[STORAGE], &[Scaling, Ready]),
+        (
+            &[RELEASED, SETTLE],
+            &[("storage.rebuild is set", 0)],
+            &[Scaling, Ready],
+        ),
+        (
+            &[RELEASED, SETTLE, STOP, SETTLE],
+            &[STOP],
+            &[Provisioning, Ready],
+        ),
+    ];
+
+    fn new() -> Self {
+        let requested = RequestedSpec {
+            replicas: 3,
+            version: "0.5.0".to_owned(),
+            storage_bytes: GIB,
+            storage_class: String::new(),
+            tls: false,
+            auth: false,
+            token: false,
+            problems: Vec::new(),
+            unsupported: Vec::new(),
+        };
+        Self {
+            spec: Spec {
+                candidate: Candidate::first(requested, clustered()),
+                pod: PodSpec::default(),
+            },
+            history: History::default(),
+            desired: History::default(),
+            objects: Observation {
+                finalizer: false,
+                formed: false,
+                stateful_set: None,
+                brokers: (0..BROKERS).map(Broker::unseen).collect(),
+                ..cluster(&[])
+            },
+            service: Presence::Missing,
+            operations: Operations::default(),
+            canary: Canary::default(),
+            findings: Findings::default(),
+            processes: Default::default(),
+            members: Members::default(),
+            leader: None,
+            partitions: Vec::new(),
+            hidden_partitions: None,
+            is_storage_broken: false,
+            is_damaged: false,
+            pods_created: 0,
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        self.objects.recorded = recorded;
+        let seen = self.observe(checks);
+        let mut input = Input::new(&seen, &self.operations, Some(&self.canary), seen.seen_at)
+            .with_findings(subject, &self.findings);
+        input.forecast = checks.forecast;
+        let decision = input.decide();
+        if decision.steps.is_empty() && decision.phase != Ready && checks.only.is_none() {
+            note_guards(&seen, checks);
+        }
+        self.check_status(&decision, checks);
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        self.check_step(step, checks);
+        effects::apply(&mut self.objects, &mut self.operations, step);
+        match step {
+            Step::Apply(Object::StatefulSet) => self.history = self.desired.clone(),
+            Step::Apply(_) => self.service = Presence::Current,
+            Step::HaltRollout {
+                broker, revision, ..
+            } => self.history.halt = Some((*broker, revision.clone())),
+            // The StatefulSet has a new generation, which its controller has not seen yet.
+            Step::Scale { .. } => {
+                if let Some(set) = &mut self.objects.stateful_set {
+                    set.update_revision = None;
+                }
+            }
+            // Only the leader knows of a change at once.
+            Step::Bootstrap { .. } | Step::AddLearner { .. } | Step::ChangeVoters { .. } => {
+                if let Step::Bootstrap { founder } = step {
+                    self.leader = Some(*founder);
+                }
+                (self.members.voters, self.members.learners) = effects::members(&self.objects);
+                self.processes[self.leader.unwrap_or(0) as usize].members =
+                    Some(self.members.clone());
+            }
+            Step::MarkFormed => self.create_topic(),
+            Step::TransferController { to } => self.leader = Some(*to),
+            Step::ElectLeaders { .. } | Step::Reassign { .. } => {
+                self.partitions = self.objects.known_partitions().unwrap_or_default().to_vec();
+            }
+            Step::CreateVolume => self.processes[0].volume = Volume::BeingRestored,
+            Step::ReleaseVolume { .. } | Step::CreateCanary { .. } => {
+                self.processes[0].volume = Volume::WithCanary;
+            }
+            Step::RecordCanary(state) => self.canary.recorded = state.clone(),
+            _ => {}
+        }
+    }
+
+    fn repair(&mut self) {
+        self.spec = self
+            .history
+            .accepted
+            .clone()
+            .unwrap_or_else(|| Self::new().spec);
+        self.spec.pod.crashes = false;
+        let (seen, operations) = (&mut self.objects, &mut self.operations);
+        (seen.paused, seen.adopt_volumes, seen.certificate) = (false, true, None);
+        (seen.windows, seen.min_ready) = (Vec::new(), Duration::ZERO);
+        (operations.stopped, operations.certificate) = (false, None);
+        operations.without_resizer.clear();
+        operations
+            .resizes
+            .retain(|_, it| *it == PodResize::InProgress);
+        operations.rebuild.backup_problem = None;
+        if let Some(mode) = &mut operations.rebuild.mode {
+            operations.rebuild.requested = true;
+            *mode = Mode::Automatic(Duration::ZERO);
+        }
+        (self.hidden_partitions, self.is_storage_broken) = (None, false);
+        if [foreign(), unreadable()].contains(&self.service) {
+            self.service = Presence::Missing;
+        }
+        for n in 0..BROKERS {
+            let is_deleted = self.objects.claim(n).is_some_and(|it| it.deleting);
+            let process = &mut self.processes[n as usize];
+            process.fault = None;
+            if process.volume == Volume::OfAnotherCluster {
+                process.volume = Volume::Empty;
+            }
+            // The status asks a person to restart these brokers.
+            let must_stop = is_deleted || process.refuses_writes;
+            self.edit_pod(n, |pod| pod.terminating |= must_stop);
+            self.edit_claim(n, |it| it.refused = None);
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.objects.deletion.is_some()
+    }
+
+    fn has_finalizer(&self) -> bool {
+        self.objects.finalizer
+    }
+
+    fn is_beyond_repair(&self) -> bool {
+        self.is_damaged
+            && !self.is_deleted()
+            && (self.is_clustered() || (self.serves(0) && self.has_lost_canary()))
+    }
+
+    fn set_time(&mut self, now: DateTime<Utc>) {
+        self.objects.seen_at = now;
+    }
+}
+
+impl Cluster {
+    /// Gives each broker a partition with two replicas.
+    fn create_topic(&mut self) {
+        let brokers = self
+            .members
+            .voters
+            .last()
+            .map_or(0, |last| last + 1)
+            .min(self.objects.replicas);
+        for n in (0..brokers).filter(|_| brokers > 1) {
+            let replicas = [n, (n + 1) % brokers];
+            self.partitions.push(partition(n, &replicas, &replicas, 1));
+        }
+    }
+}
+
+/// Asks each planner which guards it waits for, because several groups use the same reasons.
+fn note_guards(seen: &Observation, checks: &mut Checks) {
+    let waits_for = |plan| match plan {
+        Plan::Wait { on, .. } => on.iter().map(|it| it.reason).collect(),
+        _ => Vec::new(),
+    };
+    checks.refusing("objects", waits_for(objects::plan(seen)));
+    checks.refusing("deleted claims", [Reason::VolumeClaimDeleted]);
+    checks.refusing(
+        "formation",
+        formation::plan(seen).cause().map(|it| it.reason),
+    );
+    if NextRestart::of(seen).is_some() {
+        checks.refusing("restart", waits_for(rollout::plan(seen)));
+    }
+    let mut scaling = [
+        scaling::plan_out(seen),
+        scaling::plan_in(seen, seen.seen_at),
+    ]
+    .map(waits_for)
+    .concat();
+    scaling.retain(|reason| {
+        scaling::GUARDS
+            .iter()
+            .any(|guard| guard.reason == *reason && guard.check(seen).is_some())
+    });
+    checks.refusing("scaling", scaling);
+}

@@ -1,0 +1,253 @@
+//! Checks decisions against the true state of a cluster.
+
+use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::cluster::rebuild::is_placeholder;
+use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
+use rivven_fsm::{Decision, Phase};
+
+use super::state::{BROKERS, Cluster, Spec, Volume};
+use crate::sequences::catalog::Property::{
+    AgreedTimes, BrokersStayConnected, EnoughReplicas, FormsOnce, HaltContainsDamage,
+    HandoverFirst, HonestStatus, MajorityStays, OneBrokerAtATime, OneMembershipChange, OneStore,
+    OnlyOwnObjects, PauseStopsWrites, PodsCanStart, ReadableFormat, RecordsStay, SecureAsRequested,
+    ValidSpec, VolumesFitSpec, WithinPolicy,
+};
+use crate::sequences::run::Checks;
+use crate::sequences::shared::{foreign, unreadable};
+
+impl Cluster {
+    pub fn check_status(&self, decision: &Decision<Step>, checks: &mut Checks) {
+        let seen = &self.objects;
+        checks.require(
+            PauseStopsWrites,
+            !seen.paused || seen.deletion.is_some() || decision.steps.is_empty(),
+        );
+        let is_restored = |n| {
+            matches!(
+                self.process(n).volume,
+                Volume::BeingRestored | Volume::Restored
+            )
+        };
+        checks.require(RecordsStay, !(self.runs(0) && is_restored(0)));
+        if decision.phase != Phase::Ready {
+            return;
+        }
+        let set = seen.stateful_set.as_ref();
+        checks.require(
+            HonestStatus,
+            set.is_some_and(|set| seen.paused || set.replicas == seen.replicas),
+        );
+        for n in 0..set.map_or(0, |set| set.replicas) {
+            let revision = self.pod(n).map(|pod| pod.revision.clone());
+            let is_current = revision == self.desired.accepted.as_ref().map(Spec::revision);
+            checks.require(HonestStatus, self.serves(n) && (is_current || seen.paused));
+            checks.require(
+                OnlyOwnObjects,
+                self.process(n).volume != Volume::OfAnotherCluster,
+            );
+        }
+        let refuses_writes = !self.is_clustered() && self.process(0).refuses_writes;
+        checks.require(
+            HonestStatus,
+            !self.has_lost_canary() && !refuses_writes && self.are_in_sync(|_| true),
+        );
+    }
+
+    pub fn check_step(&self, step: &Step, checks: &mut Checks) {
+        let seen = &self.objects;
+        if seen
+            .deletion
+            .is_none_or(|it| it.reclaim == ReclaimPolicy::Retain)
+        {
+            checks.require(
+                RecordsStay,
+                (0..BROKERS).all(|n| !self.destroys_records(step, n)),
+            );
+        }
+        match step {
+            Step::Apply(Object::StatefulSet) => {
+                checks.require(
+                    OnlyOwnObjects,
+                    ![foreign(), unreadable()].contains(&self.service)
+                        && seen.claims().all(|it| it.ours),
+                );
+                let lacks_volume =
+                    |n| self.pod(n).is_none() && seen.claim(n).is_some_and(|it| it.deleting);
+                checks.require(
+                    PodsCanStart,
+                    seen.stateful_set.is_some() || !(0..seen.replicas).any(lacks_volume),
+                );
+                self.check_spec(checks);
+            }
+            Step::AdoptVolume { .. } => checks.require(OnlyOwnObjects, seen.adopt_volumes),
+            Step::Bootstrap { .. } => {
+                let is_new = |n| self.runs(n) && self.process(n).members.is_none();
+                checks.require(FormsOnce, !seen.formed && (0..seen.replicas).all(is_new));
+            }
+            Step::RestartPod { ordinal, .. } => self.check_restart(*ordinal, checks),
+            Step::ChangeVoters { voters } => {
+                let running = voters.iter().filter(|n| self.runs(**n)).count();
+                let mut staying = self.members.voters.range(..seen.replicas);
+                checks.require(
+                    MajorityStays,
+                    2 * running > voters.len() && staying.all(|n| self.serves(*n)),
+                );
+                let knows = |n: &u32| {
+                    !self.runs(*n)
+                        || self
+                            .process(*n)
+                            .members
+                            .as_ref()
+                            .is_some_and(|it| it.voters == self.members.voters)
+                };
+                checks.require(
+                    OneMembershipChange,
+                    self.members.voters.range(..seen.replicas).all(knows),
+                );
+                checks.require(EnoughReplicas, self.are_in_sync(|n| n < seen.replicas));
+                checks.require(
+                    RecordsStay,
+                    (0..BROKERS).all(|n| voters.contains(&n) || !self.holds_records(n)),
+                );
+            }
+            Step::Reassign {
+                partition,
+                replicas,
+                ..
+            } => {
+                let in_sync = &self.partitions[*partition as usize].in_sync;
+                checks.require(RecordsStay, replicas.iter().any(|n| in_sync.contains(n)));
+            }
+            // The released broker loses records if its disk grows while it runs.
+            Step::ExpandVolume { bytes, .. } if !self.is_clustered() => checks.require(
+                RecordsStay,
+                !self.runs(0) || seen.claims().all(|it| *bytes <= it.requested),
+            ),
+            Step::CreateVolume => checks.require(
+                RecordsStay,
+                seen.claim(0).is_none() && !self.operations.rebuild.backup_running,
+            ),
+            Step::ReleaseVolume { .. } => {
+                checks.require(RecordsStay, self.process(0).volume == Volume::Restored);
+            }
+            Step::CreateCanary { .. } => checks.require(HonestStatus, !self.has_lost_canary()),
+            _ => {}
+        }
+    }
+
+    fn check_spec(&self, checks: &mut Checks) {
+        let Some(spec) = &self.desired.accepted else {
+            return checks.require(ValidSpec, false);
+        };
+        let (it, new, can) = (
+            &spec.candidate,
+            &spec.candidate.requested,
+            spec.candidate.capabilities,
+        );
+        checks.require(
+            ValidSpec,
+            new.problems.is_empty() && new.unsupported.is_empty(),
+        );
+        checks.require(WithinPolicy, it.not_allowed.is_empty());
+        checks.require(OneStore, can.clustering || new.replicas == 1);
+        checks.require(OneStore, self.partitions.is_empty() || new.replicas >= 2);
+        checks.require(
+            SecureAsRequested,
+            (!new.tls || can.tls || !can.clustering) && (!new.auth || can.auth),
+        );
+        checks.require(
+            PodsCanStart,
+            it.prerequisites.is_empty()
+                && it.certificate_problem.is_none()
+                && !spec.pod.exceeds_quota,
+        );
+        let Some(before) = &self.history.accepted else {
+            return;
+        };
+        let old = &before.candidate.requested;
+        checks.require(
+            OneStore,
+            can.clustering == before.candidate.capabilities.clustering,
+        );
+        checks.require(
+            BrokersStayConnected,
+            !can.clustering || (new.tls == old.tls && it.certificate_divides.is_none()),
+        );
+        let fits = self
+            .objects
+            .claims()
+            .filter_map(|it| it.capacity)
+            .all(|bytes| new.storage_bytes >= bytes.min(old.storage_bytes));
+        checks.require(
+            VolumesFitSpec,
+            fits && new.storage_class == old.storage_class,
+        );
+        if let Some((_, failed)) = &self.desired.halt {
+            checks.require(HaltContainsDamage, spec.revision() != *failed);
+        } else {
+            let [from, to] = [old, new].map(|it| version_key(&it.version).unwrap_or_default()[1]);
+            checks.require(ReadableFormat, to == from || to == from + 1);
+        }
+    }
+
+    fn check_restart(&self, n: u32, checks: &mut Checks) {
+        let seen = &self.objects;
+        let others = || (0..seen.replicas).filter(|other| *other != n);
+        let is_requested = self.pod(n).is_some_and(|pod| pod.restart_asked);
+        checks.require(
+            HaltContainsDamage,
+            self.desired.halt.is_none() || seen.replicas == 1 || is_requested,
+        );
+        checks.require(
+            OneBrokerAtATime,
+            others().all(|n| self.pod(n).is_some_and(|pod| !pod.terminating)),
+        );
+        if !self.serves(n) {
+            return;
+        }
+        checks.require(OneBrokerAtATime, others().all(|n| self.serves(n)));
+        checks.require(
+            HandoverFirst,
+            self.working_leader() != Some(n) || seen.replicas == 1,
+        );
+        checks.require(EnoughReplicas, self.are_in_sync(|other| other != n));
+        let has_settled = |pod: &Pod| pod.ready_changed <= Some(seen.seen_at - seen.min_ready);
+        checks.require(
+            AgreedTimes,
+            others().filter_map(|n| self.pod(n)).all(has_settled),
+        );
+        checks.require(
+            AgreedTimes,
+            seen.windows.is_empty() || (!self.is_clustered() && self.process(n).refuses_writes),
+        );
+    }
+
+    fn destroys_records(&self, step: &Step, n: u32) -> bool {
+        let Some(it) = self
+            .objects
+            .claim(n)
+            .filter(|it| !is_placeholder(it) && self.holds_records(n))
+        else {
+            return false;
+        };
+        // Kubernetes keeps a deleted claim only while its pod exists.
+        (it.deleting && self.runs(n) && step.stops(n))
+            || matches!(step, Step::DeleteVolume { claim, .. } if *claim == it.name)
+    }
+
+    fn holds_records(&self, n: u32) -> bool {
+        !self.is_clustered() || self.partitions.iter().any(|it| it.in_sync.contains(&n))
+    }
+
+    fn are_in_sync(&self, counts: impl Fn(u32) -> bool) -> bool {
+        self.partitions.iter().all(|it| {
+            it.replicas
+                .iter()
+                .all(|n| !counts(*n) || it.in_sync.contains(n))
+        })
+    }
+
+    pub fn has_lost_canary(&self) -> bool {
+        self.canary.recorded.created && self.process(0).volume != Volume::WithCanary
+    }
+}

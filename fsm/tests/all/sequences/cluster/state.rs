@@ -1,0 +1,174 @@
+//! The true state of a cluster, of which the operator observes a part.
+
+use std::collections::BTreeSet;
+
+use rivven_fsm::cluster::canary::Canary;
+use rivven_fsm::cluster::rollback::Release;
+use rivven_fsm::cluster::{
+    Candidate, Claim, Container, Findings, Observation, Operations, Partition, Partitions, Pod,
+    Presence,
+};
+
+pub const BROKERS: u32 = 5;
+pub const GIB: u64 = 1 << 30;
+
+#[derive(Clone, PartialEq)]
+pub struct Spec {
+    pub candidate: Candidate,
+    pub pod: PodSpec,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct PodSpec {
+    pub setting: u32,
+    /// It changes without a restart, so it is no part of the revision.
+    pub memory: u32,
+    pub crashes: bool,
+    pub exceeds_quota: bool,
+}
+
+impl Spec {
+    pub fn revision(&self) -> String {
+        let crashes = if self.pod.crashes { "-broken" } else { "" };
+        format!(
+            "{}-{}{crashes}",
+            self.candidate.requested.version, self.pod.setting
+        )
+    }
+
+    pub fn release(&self) -> Release<'_> {
+        let requested = &self.candidate.requested;
+        Release::new("image", &requested.version, requested.replicas)
+    }
+}
+
+/// The annotations of the StatefulSet.
+#[derive(Clone, Default, PartialEq)]
+pub struct History {
+    pub accepted: Option<Spec>,
+    pub proven: Option<Spec>,
+    /// The broker that did not come back, and its revision.
+    pub halt: Option<(u32, String)>,
+}
+
+#[derive(Clone, Default, PartialEq)]
+pub struct Members {
+    pub voters: BTreeSet<u32>,
+    pub learners: BTreeSet<u32>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Fault {
+    Silent,
+    RefusesToken,
+    BrieflyUnhealthy,
+    /// It neither replicates nor learns of new members.
+    Slow,
+    Down,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub enum Volume {
+    #[default]
+    Empty,
+    BeingRestored,
+    Restored,
+    WithCanary,
+    OfAnotherCluster,
+}
+
+/// What Kubernetes does not know about a broker.
+#[derive(Clone, Default)]
+pub struct Process {
+    /// The members that are stored on its volume.
+    pub members: Option<Members>,
+    pub volume: Volume,
+    pub fault: Option<Fault>,
+    pub memory: u32,
+    pub refuses_writes: bool,
+}
+
+#[derive(Clone)]
+pub struct Cluster {
+    pub spec: Spec,
+    pub history: History,
+    /// What applying the StatefulSet would record, as of the last observation.
+    pub desired: History,
+    /// The Kubernetes objects, with a place for every broker.
+    pub objects: Observation,
+    pub service: Presence,
+    pub operations: Operations,
+    pub canary: Canary,
+    pub findings: Findings,
+    pub processes: [Process; BROKERS as usize],
+    pub members: Members,
+    pub leader: Option<u32>,
+    pub partitions: Vec<Partition>,
+    /// What the operator sees instead of the partitions.
+    pub hidden_partitions: Option<Partitions>,
+    pub is_storage_broken: bool,
+    /// A fault has destroyed a volume.
+    pub is_damaged: bool,
+    pub pods_created: u32,
+}
+
+impl Cluster {
+    pub fn pod(&self, n: u32) -> Option<&Pod> {
+        self.objects.brokers[n as usize].pod.as_ref()
+    }
+
+    pub fn edit_pod(&mut self, n: u32, edit: impl FnOnce(&mut Pod)) {
+        if let Some(pod) = &mut self.objects.brokers[n as usize].pod {
+            edit(pod);
+        }
+    }
+
+    pub fn edit_claim(&mut self, n: u32, edit: impl FnOnce(&mut Claim)) {
+        if let Some(claim) = &mut self.objects.brokers[n as usize].claim {
+            edit(claim);
+        }
+    }
+
+    pub fn process(&self, n: u32) -> &Process {
+        &self.processes[n as usize]
+    }
+
+    pub fn is_clustered(&self) -> bool {
+        self.objects.capabilities.clustering
+    }
+
+    pub fn runs(&self, n: u32) -> bool {
+        self.pod(n)
+            .is_some_and(|pod| !pod.terminating && pod.container == Container::Running)
+    }
+
+    pub fn is_member(&self, n: u32) -> bool {
+        self.members.voters.contains(&n) || self.members.learners.contains(&n)
+    }
+
+    pub fn has_majority(&self) -> bool {
+        2 * self
+            .members
+            .voters
+            .iter()
+            .filter(|n| self.runs(**n))
+            .count()
+            > self.members.voters.len()
+    }
+
+    pub fn working_leader(&self) -> Option<u32> {
+        self.leader
+            .filter(|n| self.runs(*n) && self.process(*n).members.is_some() && self.has_majority())
+    }
+
+    /// Whether the broker works, apart from a running election.
+    pub fn works(&self, n: u32) -> bool {
+        self.runs(n)
+            && (!self.is_clustered()
+                || (self.is_member(n) && self.process(n).members.is_some() && self.has_majority()))
+    }
+
+    pub fn serves(&self, n: u32) -> bool {
+        self.works(n) && self.pod(n).is_some_and(Pod::is_up)
+    }
+}

@@ -1,0 +1,263 @@
+//! A connect with its workers, its login and the check of its pods.
+
+use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::connect::guards::GUARDS;
+use rivven_fsm::connect::placement::FIRST_JOB;
+use rivven_fsm::connect::{Findings, Input, Object, Role, Step, Subscription, Topics};
+use rivven_fsm::topic::Cluster;
+use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+
+use super::catalog::Property::{
+    HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart, RunsOnce, ValidSpec,
+    WithinPolicy,
+};
+use super::run::Checks;
+use super::shared::{foreign, missing_secret, stopped, text, unavailable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::connects::{Actor, ConnectWorld, connector, ready_cluster, wanted};
+use crate::common::now;
+
+#[derive(Clone)]
+pub struct Connect {
+    workers: ConnectWorld,
+    findings: Findings,
+    service: Presence,
+    /// The workers whose Deployment lacks a changed setting.
+    outdated: Vec<u32>,
+    is_silent: bool,
+    ran_twice: bool,
+}
+
+impl Connect {
+    /// Lets the actor work on the Deployment and on the Job with this number.
+    fn act(&mut self, actor: fn(u32) -> Actor, n: u32) {
+        for index in [n, FIRST_JOB + n] {
+            let has_pod = self.workers.pods.iter().any(|pod| pod.worker == index);
+            if has_pod || self.workers.deployments.contains_key(&index) {
+                self.ran_twice |= self.workers.act(actor(index)).is_err();
+            }
+        }
+    }
+
+    fn toggle(&mut self, name: &str) {
+        let all = &mut self.workers.o.requested.connectors;
+        match all.iter().position(|it| it.id.name == name) {
+            Some(index) => drop(all.remove(index)),
+            None => all.push(wanted(name)),
+        }
+    }
+
+    fn warn(&mut self, n: u32) {
+        let (found, topics) = (&mut self.findings, [text()]);
+        let sink = Subscription::new("group", &topics, None);
+        match n {
+            0 => found
+                .undelivered
+                .get_or_insert_default()
+                .add(("s", "t"), (0, 1), 1),
+            1 => found.risks = Some(Cause::new(Reason::SinkBehindRetention, text())),
+            2 => found.stale_tables.add("a", "table", "cause", "command"),
+            3 => found
+                .shared_groups
+                .compare(("s", sink), &topics, ("other", sink)),
+            _ => {
+                [
+                    found.unreliable_sinks,
+                    found.abandoned_slots,
+                    found.credentials_in_spec,
+                ] = [(); 3].map(|()| vec![text()]);
+            }
+        }
+    }
+}
+
+impl World for Connect {
+    const KIND: Kind = Kind::Connect;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events! { |w, n|
+        "replicas is set to {n}" => w.workers.o.requested.replicas = n,
+        "a setting changes" => w.outdated = (0..5).collect(),
+        "source {n} is added or removed" => w.toggle(&n.to_string()),
+        "a finite source is added or removed" => w.toggle("finite"),
+        "the finite source ends" => w.act(Actor::End, 0),
+        "the spec becomes invalid" => w.workers.o.requested.problems = vec![text()],
+        "the spec asks for something unsupported" => w.workers.o.requested.unsupported = vec![text()],
+        "the spec asks for something forbidden" => w.workers.o.requested.not_allowed = vec![text()],
+        "a connector is refused" => w.workers.o.requested.connectors[0].refusal = Some(Cause::new(Reason::ConnectorRefused, text())),
+        "a connector fails" => w.workers.failing.insert(connector("b")),
+        "paused is set" => w.workers.o.paused = true,
+        "the object is deleted" => w.workers.o.deletion = Some(now()),
+        "the finalizer is removed" => w.workers.o.finalizer = false,
+        "a Secret is deleted" => w.workers.o.prerequisites = missing_secret(),
+        "somebody else takes the Service's name" => w.service = foreign(),
+        "worker {n} is evicted" => w.act(Actor::Drain, n),
+        "worker {n} is deleted" => w.act(Actor::Delete, n),
+        "new pod settings await their check" => {
+            w.findings.rollout.refusal = Some(Cause::new(Reason::CheckingPod, text()));
+            w.findings.rollout.job = Some(Presence::Missing);
+        },
+        "the pod settings are rolled back" => {
+            w.findings.rollout.refusal = Some(Cause::new(Reason::RolloutHalted, text()));
+            w.outdated = (0..5).collect();
+        },
+        "the certificate expires" => w.findings.rollout.certificate.get_or_insert_default().expires = Some(now()),
+        "a warning applies" => w.warn(n),
+        "the proxy lacks the login" => w.findings.login = Confirmation::Pending,
+        "the policy becomes too large" => w.findings.login = Confirmation::LeftOut,
+        "the broker stops answering" => w.is_silent = true,
+        "the cluster is stopped" => w.workers.o.cluster = stopped(),
+        "the cluster becomes unavailable" => w.workers.o.cluster = unavailable(n),
+        "the cluster bans the namespace" => w.workers.o.cluster = Cluster::NotAllowed,
+    };
+    const ACTORS: &[Event<Self>] = events! { |w, n|
+        "the controller syncs worker {n}" => w.act(Actor::Controller, n),
+        "worker {n} gets its missing pod" => w.act(Actor::ReplicaSet, n),
+        "the kubelet syncs worker {n}" => w.act(Actor::Kubelet, n),
+    };
+    const STARTS: &[Script] = &[
+        &[],
+        &[SETTLE],
+        &[SETTLE, ("replicas is set to {n}", 4)],
+        &[SETTLE, ("a setting changes", 0)],
+    ];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[
+        (
+            &[SETTLE],
+            &[("replicas is set to {n}", 4)],
+            &[Scaling, Ready],
+        ),
+        (
+            &[SETTLE],
+            &[("replicas is set to {n}", 1)],
+            &[Scaling, Ready],
+        ),
+        (&[SETTLE], &[("a setting changes", 0)], &[Upgrading, Ready]),
+        (
+            &[SETTLE],
+            &[("source {n} is added or removed", 0)],
+            &[Upgrading, Ready],
+        ),
+    ];
+
+    fn new() -> Self {
+        let mut workers = ConnectWorld::new(2, &["a", "b", "c", "sink"]);
+        workers.o.requested.connectors[3].id.role = Role::Sink;
+        workers.ends.insert(connector("finite"), 1);
+        let mut findings = Findings::default();
+        findings.login = Confirmation::Confirmed;
+        Self {
+            workers,
+            findings,
+            service: Presence::Missing,
+            outdated: Vec::new(),
+            is_silent: false,
+            ran_twice: false,
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        self.workers.look();
+        let seen = &mut self.workers.o;
+        seen.recorded = recorded;
+        seen.objects.push((Object::Service, self.service.clone()));
+        for (object, presence) in &mut seen.objects {
+            if *presence == Presence::Current
+                && matches!(object, Object::Worker(index) if self.outdated.contains(index))
+            {
+                *presence = Presence::Drifted;
+            }
+        }
+        if self.is_silent {
+            seen.topics = Topics::Unknown { why: text() };
+        }
+        let decision = Input::new(subject, seen, &self.findings).decide();
+        checks.guards("spec", GUARDS, seen);
+        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        checks.require(RunsOnce, !self.ran_twice);
+        let must_stop = seen.deletion.is_some() || seen.cluster == Cluster::NotAllowed;
+        checks.require(
+            PauseStopsWrites,
+            !seen.paused || must_stop || decision.steps.is_empty(),
+        );
+        if seen.cluster == Cluster::NotAllowed && seen.deletion.is_none() {
+            let mut stops = seen.workers.iter().filter_map(Step::delete);
+            checks.require(
+                WithinPolicy,
+                stops.all(|stop| decision.steps.contains(&stop)),
+            );
+        }
+        let runs = |id| {
+            self.workers
+                .pods
+                .iter()
+                .any(|pod| pod.ready && pod.runs.contains(id))
+                && !self.workers.failing.contains(id)
+        };
+        let all_run = seen
+            .requested
+            .connectors
+            .iter()
+            .all(|it| it.completed || runs(&it.id));
+        checks.require(
+            HonestStatus,
+            decision.phase != Ready || all_run || seen.requested.replicas == 0,
+        );
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        if let Step::Apply(Object::Worker(index)) = step {
+            let (seen, spec) = (&self.workers.o, &self.workers.o.requested);
+            checks.require(
+                ValidSpec,
+                spec.problems.is_empty() && spec.unsupported.is_empty(),
+            );
+            checks.require(
+                WithinPolicy,
+                spec.not_allowed.is_empty() && seen.cluster != Cluster::NotAllowed,
+            );
+            checks.require(PodsCanStart, seen.prerequisites.is_empty());
+            checks.require(OnlyOwnObjects, self.service != foreign());
+            checks.require(LoginFirst, self.findings.login == Confirmation::Confirmed);
+            if self.outdated.contains(index) {
+                self.outdated.retain(|other| other != index);
+                self.ran_twice |= self.workers.act(Actor::Drain(*index)).is_err();
+            }
+        }
+        self.workers.steps += 1;
+        match step {
+            Step::Apply(Object::Service) => self.service = Presence::Current,
+            Step::Apply(Object::CheckJob) => self.findings.rollout.job = Some(Presence::Current),
+            _ => checks.require(RunsOnce, self.workers.run(step).is_ok()),
+        }
+    }
+
+    fn repair(&mut self) {
+        let seen = &mut self.workers.o;
+        (seen.cluster, seen.paused, seen.prerequisites) = (ready_cluster(), false, Vec::new());
+        let spec = &mut seen.requested;
+        [spec.problems, spec.unsupported, spec.not_allowed] = Default::default();
+        spec.connectors[0].refusal = None;
+        self.workers.failing.clear();
+        (self.findings, self.is_silent) = (Self::new().findings, false);
+        if self.service == foreign() {
+            self.service = Presence::Missing;
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.workers.o.deletion.is_some()
+    }
+
+    fn has_finalizer(&self) -> bool {
+        self.workers.o.finalizer
+    }
+}

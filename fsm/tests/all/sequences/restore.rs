@@ -1,0 +1,151 @@
+//! A restore and its Job.
+
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::restore::guards::GUARDS;
+use rivven_fsm::restore::{Findings, Input, Observation, Step};
+use rivven_fsm::{Decision, Kind, Phase, Subject};
+
+use super::catalog::Property::{
+    HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
+};
+use super::run::Checks;
+use super::shared::{foreign, missing_secret, stopped, text, unavailable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::connects::{pod, ready_cluster};
+use crate::common::restores::{a_restore, restored};
+
+const DRY_RUN: &str = "dry run";
+
+#[derive(Clone)]
+pub struct Restore {
+    seen: Observation,
+    findings: Findings,
+    /// What the Job restores, and whether it has succeeded.
+    job: Option<(String, bool)>,
+    is_name_taken: bool,
+}
+
+impl Restore {
+    fn delete_job(&mut self) {
+        (
+            self.job,
+            self.seen.running,
+            self.seen.failed,
+            self.seen.unnoted,
+        ) = (None, None, None, None);
+    }
+}
+
+impl World for Restore {
+    const KIND: Kind = Kind::Restore;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events! { |w, n|
+        "dryRun is set" => DRY_RUN.clone_into(&mut w.seen.requested.what),
+        "point {n} is to be written" => w.seen.requested.what = n.to_string(),
+        "the Job is deleted" => w.delete_job(),
+        "somebody else takes the Job's name" => w.is_name_taken = w.job.is_none(),
+        "the backup lacks records" => w.findings.incomplete = Some(text()),
+        "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
+        "the spec asks for something unsupported" => w.seen.requested.unsupported = vec![text()],
+        "the spec becomes risky" => (w.findings.job.not_allowed, w.findings.job.on_broker_volume) = (vec![text()], Some(text())),
+        "a Secret is deleted" => w.seen.prerequisites = missing_secret(),
+        "the object is deleted" => w.seen.deletion = true,
+        "the attempt fails" => w.seen.failed = w.seen.running.take(),
+        "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
+        "the policy becomes too large" => w.findings.job.login = Confirmation::LeftOut,
+        "the cluster is stopped" => w.seen.cluster = stopped(),
+        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+    };
+    const ACTORS: &[Event<Self>] = events! { |w, n|
+        "the attempt succeeds" => if let (Some(_), Some((what, is_done))) = (w.seen.running.take(), &mut w.job) {
+            (w.seen.unnoted, w.seen.failed, *is_done) = (Some(restored(what, what == DRY_RUN)), None, true);
+        },
+        "an attempt starts" => if let Some((_, false)) = w.job { w.seen.running = Some(pod(true, false)); },
+    };
+    const STARTS: &[Script] = &[&[], &[("dryRun is set", 0), SETTLE]];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[(
+        Self::STARTS[1],
+        &[("point {n} is to be written", 0)],
+        &[Phase::Provisioning, Phase::Ready],
+    )];
+
+    fn new() -> Self {
+        let mut findings = Findings::default();
+        findings.job.login = Confirmation::Confirmed;
+        Self {
+            seen: a_restore(|_| {}),
+            findings,
+            job: None,
+            is_name_taken: false,
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        let seen = &mut self.seen;
+        seen.recorded = recorded;
+        seen.job = Some(match &self.job {
+            None if self.is_name_taken => foreign(),
+            None => Presence::Missing,
+            Some((what, _)) if *what == seen.requested.what => Presence::Current,
+            Some(_) => Presence::Surplus { uid: text() },
+        });
+        let decision = Input::new(subject, seen, &self.findings).decide();
+        checks.guards("spec", GUARDS, seen);
+        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        let has_written = seen.unnoted.as_ref().is_some_and(|it| !it.dry_run);
+        checks.require(
+            ResultsAreRecorded,
+            !has_written || seen.deletion || matches!(decision.steps[..], [Step::Note(_), ..]),
+        );
+        let is_done = seen
+            .noted
+            .iter()
+            .chain(&seen.unnoted)
+            .any(|it| !it.dry_run || seen.requested.what == DRY_RUN);
+        checks.require(HonestStatus, decision.phase != Phase::Ready || is_done);
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        let seen = &mut self.seen;
+        match step {
+            Step::Note(outcome) => (seen.noted, seen.unnoted) = (Some(outcome.clone()), None),
+            Step::Delete { .. } => self.delete_job(),
+            Step::Apply => {
+                checks.require(
+                    ValidSpec,
+                    seen.requested.problems.is_empty() && seen.requested.unsupported.is_empty(),
+                );
+                checks.require(PodsCanStart, seen.prerequisites.is_empty());
+                checks.require(
+                    LoginFirst,
+                    self.findings.job.login == Confirmation::Confirmed,
+                );
+                checks.require(OnlyOwnObjects, !self.is_name_taken);
+                checks.require(
+                    RunsOnce,
+                    self.job.is_none() && seen.noted.iter().all(|it| it.dry_run),
+                );
+                self.job = Some((seen.requested.what.clone(), false));
+            }
+        }
+    }
+
+    fn repair(&mut self) {
+        self.seen.requested.problems.clear();
+        self.seen.requested.unsupported.clear();
+        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(), Vec::new());
+        (self.findings.job.login, self.is_name_taken) = (Confirmation::Confirmed, false);
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.seen.deletion
+    }
+}

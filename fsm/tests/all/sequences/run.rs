@@ -1,0 +1,228 @@
+//! Plays one sequence, and checks the properties that all kinds share.
+
+use chrono::TimeDelta;
+use rivven_fsm::{ConditionType, Decision, Guard, Phase, Reason, StepRules, Subject};
+
+use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
+use super::coverage::{Coverage, Item};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::now;
+
+const MAX_ROUNDS: usize = 150;
+
+/// Collects what a world finds.
+#[derive(Clone, Default)]
+pub struct Checks {
+    /// The only property that counts, if a guard is switched off.
+    pub only: Option<Property>,
+    pub violated: Option<Property>,
+    /// Whether a cluster's decision includes `Decision::plan`, which takes most of the time.
+    pub forecast: bool,
+    refusing: Vec<(&'static str, Reason)>,
+}
+
+impl Checks {
+    pub fn require(&mut self, property: Property, holds: bool) {
+        if !holds && self.only.is_none_or(|only| only == property) {
+            self.violated.get_or_insert(property);
+        }
+    }
+
+    /// Notes the guards that refuse. They count as reached if the decision reports them.
+    pub fn refusing(&mut self, group: &'static str, reasons: impl IntoIterator<Item = Reason>) {
+        self.refusing
+            .extend(reasons.into_iter().map(|reason| (group, reason)));
+    }
+
+    pub fn guards<O>(&mut self, group: &'static str, guards: &[Guard<O>], observed: &O) {
+        self.refusing(
+            group,
+            guards
+                .iter()
+                .filter_map(|guard| Some(guard.check(observed)?.reason)),
+        );
+    }
+}
+
+/// Who acts next. A failing sequence shrinks toward the first.
+#[derive(Clone, Copy, Debug)]
+pub enum Turn {
+    Operator,
+    Actor(usize, u32),
+    /// The operator, and then every other actor.
+    Round,
+    /// The step at this index fails: it is refused, or it takes effect and its reply is lost.
+    Failure(usize, bool),
+    Minutes(u32),
+    StatusErased,
+    Repair,
+}
+
+#[derive(Clone)]
+pub struct Run<W> {
+    world: W,
+    subject: Subject<'static>,
+    recorded: Option<Phase>,
+    is_gone: bool,
+    /// The number of consecutive decisions that had nothing to do.
+    idle: usize,
+    /// Each new phase, and whether the object was finished when it entered that.
+    pub phases: Vec<(Phase, bool)>,
+    pub checks: Checks,
+    pub coverage: Coverage,
+    /// Set only to replay a failure.
+    pub trace: Option<Vec<String>>,
+}
+
+impl<W: World> Run<W> {
+    pub fn new(only: Option<Property>, trace: Option<Vec<String>>) -> Self {
+        let mut subject = Subject::default();
+        (subject.key, subject.now) = (("default", "x"), now());
+        subject.missing_cluster = Some("RivvenCluster default/c does not exist".to_owned());
+        Self {
+            world: W::new(),
+            subject,
+            recorded: None,
+            is_gone: false,
+            idle: 0,
+            phases: Vec::new(),
+            checks: Checks {
+                only,
+                ..Checks::default()
+            },
+            coverage: Coverage::default(),
+            trace,
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.is_gone || self.checks.violated.is_some()
+    }
+
+    fn log(&mut self, line: impl FnOnce() -> String) {
+        if let Some(trace) = &mut self.trace {
+            trace.push(line());
+        }
+    }
+
+    pub fn script(&mut self, script: Script) {
+        for (name, n) in script {
+            if *name == SETTLE.0 {
+                let before = self.trace.clone();
+                self.settle();
+                if !self.has_ended() {
+                    self.trace = before;
+                    self.log(|| (*name).to_owned());
+                }
+            } else {
+                let event = W::EVENTS.iter().find(|event| event.0 == *name);
+                self.event(event.unwrap_or_else(|| panic!("no event {name:?}")), *n);
+            }
+        }
+    }
+
+    pub fn event(&mut self, (name, effect): &Event<W>, n: u32) {
+        if !self.has_ended() {
+            self.log(|| name.replace("{n}", &n.to_string()));
+            effect(&mut self.world, n);
+        }
+    }
+
+    pub fn turn(&mut self, turn: Turn) {
+        match turn {
+            _ if self.has_ended() => {}
+            Turn::Operator => self.reconcile(None),
+            Turn::Failure(index, takes_effect) => self.reconcile(Some((index, takes_effect))),
+            Turn::Actor(index, n) => self.event(&W::ACTORS[index], n),
+            Turn::Round => {
+                self.reconcile(None);
+                let all: fn(&mut W, u32) = |world, _| {
+                    for (_, act) in W::ACTORS {
+                        (0..5).for_each(|n| act(world, n));
+                    }
+                };
+                self.event(&("the other actors react", all), 0);
+            }
+            Turn::Minutes(minutes) => {
+                self.log(|| format!("{minutes} minutes pass"));
+                self.pass(TimeDelta::minutes(minutes.into()));
+            }
+            Turn::StatusErased => {
+                self.log(|| "the status is erased".to_owned());
+                self.recorded = None;
+            }
+            Turn::Repair => self.event(&("all faults end", |world, _| world.repair()), 0),
+        }
+    }
+
+    fn pass(&mut self, time: TimeDelta) {
+        self.subject.now += time;
+        self.world.set_time(self.subject.now);
+    }
+
+    /// Plays rounds until nothing is left to do.
+    pub fn settle(&mut self) {
+        (self.idle, self.checks.forecast) = (0, false);
+        for round in 0..MAX_ROUNDS {
+            if self.has_ended() || self.idle == 2 || (round > 5 && self.world.is_beyond_repair()) {
+                return;
+            }
+            self.turn(Turn::Round);
+        }
+        self.checks.require(Convergence, false);
+    }
+
+    /// Follows the operator's loop: the status first, and then the steps until one fails.
+    fn reconcile(&mut self, failure: Option<(usize, bool)>) {
+        self.pass(TimeDelta::seconds(1));
+        let decision = self
+            .world
+            .decide(self.recorded, &self.subject, &mut self.checks);
+        self.record(&decision);
+        for (group, reason) in self.checks.refusing.drain(..) {
+            if decision.conditions.iter().any(|it| it.reason == reason)
+                || decision.blocked_by.iter().any(|it| it.reason == reason)
+            {
+                self.coverage.count(Item::Guard(group, reason));
+            }
+        }
+        for (index, step) in decision.steps.iter().enumerate() {
+            let failure = failure.filter(|(at, _)| *at == index);
+            self.log(|| format!("    step {step:?}"));
+            if failure.is_none_or(|(_, takes_effect)| takes_effect) {
+                self.coverage.count(Item::Step(step.label()));
+                self.world.execute(step, &mut self.checks);
+            }
+            if let Some((_, takes_effect)) = failure {
+                let error = if takes_effect {
+                    "the reply was lost"
+                } else {
+                    "refused"
+                };
+                self.record(&step.failed(&decision, error));
+                break;
+            }
+        }
+        let is_idle = decision.steps.is_empty() && decision.unfinished().is_none();
+        self.idle = if is_idle { self.idle + 1 } else { 0 };
+        self.is_gone = self.world.is_deleted() && !self.world.has_finalizer();
+    }
+
+    fn record(&mut self, decision: &Decision<W::Step>) {
+        let (from, to) = (self.recorded.replace(decision.phase), decision.phase);
+        self.log(|| format!("  {to} {}: {}", decision.reason, decision.message));
+        let is_legal = decision.illegal_transition.is_none()
+            && W::KIND.table().allows(from, to)
+            && (to == Phase::Terminating) == self.world.is_deleted();
+        self.checks.require(LegalTransitions, is_legal);
+        let ready = decision.condition(ConditionType::Ready);
+        let agrees = ready.is_some_and(|it| to != Phase::Ready || it.status == true.into());
+        let names_cluster =
+            decision.reason != Reason::ClusterNotFound || decision.message.contains("default/c");
+        self.checks.require(HonestStatus, agrees && names_cluster);
+        if from != Some(to) {
+            self.coverage.count(Item::Edge(from, to));
+            self.phases.push((to, decision.unfinished().is_none()));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! A topic on a broker that clients and other objects use too.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
+use rivven_fsm::access::TopicRules;
+use rivven_fsm::topic::guards::GUARDS;
+use rivven_fsm::topic::{
+    Acls, Cluster, Deletion, Findings, Heir, Input, Observation, Reported, Step,
+};
+use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+
+use super::catalog::Property::{
+    HonestStatus, OnlyOwnObjects, RecordsStay, ValidSpec, WithinPolicy,
+};
+use super::run::Checks;
+use super::shared::{stopped, text, unavailable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::topics::TopicWorld;
+
+/// The topic on the broker.
+#[derive(Clone, Default)]
+struct Stored {
+    partitions: u32,
+    replicas: u32,
+    config: BTreeMap<String, String>,
+    has_old_records: bool,
+}
+
+#[derive(Clone)]
+pub struct Topic {
+    seen: Observation,
+    findings: Findings,
+    stored: Option<Stored>,
+    is_silent: bool,
+    now: DateTime<Utc>,
+}
+
+fn cluster(brokers: u32) -> Cluster {
+    Cluster::Ready {
+        uid: "here".to_owned(),
+        replicates: brokers > 1,
+        brokers,
+    }
+}
+
+impl World for Topic {
+    const KIND: Kind = Kind::Topic;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events! { |w, n|
+        "a partition is added" => w.seen.requested.partitions += 1,
+        "partitions is set to 1" => w.seen.requested.partitions = 1,
+        "replicationFactor is set to {n} + 1" => w.seen.requested.replication = n + 1,
+        "a setting becomes {n}" => w.seen.requested.config.insert("key".to_owned(), n.to_string()),
+        "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
+        "access rules are added" => (w.seen.acls, w.findings.rules) = (Acls::Written, Some(TopicRules::default())),
+        "adoption is requested" => w.seen.adopt = true,
+        "the cluster's owner forbids adoption" => w.seen.adoptable = false,
+        "the object is deleted" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
+        "the finalizer is removed" => w.seen.finalizer = false,
+        "an older object names the topic" => w.seen.older = Some(text()),
+        "a newer object names the topic" => w.seen.heir = Some(Heir { name: text(), uid: text() }),
+        "a namespace becomes unreadable" => w.seen.unread = Some(text()),
+        "a client creates the topic" => w.stored.get_or_insert(Stored { partitions: 3, replicas: 1, ..Stored::default() }),
+        "a client deletes the topic" => w.stored = None,
+        "the broker forgets the settings" => if let Some(it) = &mut w.stored { it.config.clear(); },
+        "the broker stops answering" => w.is_silent = true,
+        "the cluster has {n} + 1 brokers" => w.seen.cluster = cluster(n + 1),
+        "the cluster is stopped" => w.seen.cluster = stopped(),
+        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+        "the cluster withholds the name" => {
+            w.seen.cluster = Cluster::NotAllowed;
+            w.findings.withheld = Some(Cause::new(Reason::NameNotAllowed, text()));
+        },
+        "retention waits for a backup" => w.findings.hold = Some(Cause::new(Reason::WaitingForBackup, text())),
+    };
+    const ACTORS: &[Event<Self>] = &[("nothing happens", |_, _| {})];
+    const STARTS: &[Script] = &[
+        &[],
+        &[SETTLE],
+        &[SETTLE, ("a partition is added", 0)],
+        &[SETTLE, ("a setting becomes {n}", 0)],
+        &[
+            ("a client creates the topic", 0),
+            ("adoption is requested", 0),
+        ],
+    ];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[
+        (&[SETTLE], &[("a partition is added", 0)], &[Scaling, Ready]),
+        (
+            &[SETTLE],
+            &[("a setting becomes {n}", 0)],
+            &[Upgrading, Ready],
+        ),
+    ];
+
+    fn new() -> Self {
+        Self {
+            seen: TopicWorld::new().o,
+            findings: Findings::default(),
+            stored: None,
+            is_silent: false,
+            now: crate::common::now(),
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        let seen = &mut self.seen;
+        seen.recorded = recorded;
+        seen.reported = match &self.stored {
+            _ if !matches!(seen.cluster, Cluster::Ready { .. }) => Reported::NotAsked,
+            _ if self.is_silent => Reported::Unknown { why: text() },
+            None => Reported::Absent,
+            Some(it) if it.has_old_records => Reported::LeftOver {
+                offsets: vec![(0, 1)],
+            },
+            Some(it) => Reported::Present {
+                partitions: it.partitions,
+                replication: Some(it.replicas),
+                config: it.config.clone(),
+            },
+        };
+        let decision = Input::new(subject, seen, &self.findings).decide();
+        checks.guards("spec", GUARDS, seen);
+        let spec = &seen.requested;
+        let matches = |it: &Stored| {
+            (it.partitions, it.replicas, &it.config)
+                == (spec.partitions, spec.replication, &spec.config)
+        };
+        checks.require(
+            HonestStatus,
+            decision.unfinished().is_some()
+                || decision.phase != Ready
+                || self.stored.as_ref().is_some_and(matches),
+        );
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        let seen = &mut self.seen;
+        if step.asks_broker() {
+            checks.require(OnlyOwnObjects, seen.mark.is_some() && seen.older.is_none());
+            checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
+            checks.require(
+                ValidSpec,
+                seen.deletion.is_some() || seen.requested.problems.is_empty(),
+            );
+        }
+        match (step, &mut self.stored) {
+            (Step::Claim { cluster_uid }, stored) => {
+                if stored.is_some() && seen.mark.is_none() {
+                    checks.require(OnlyOwnObjects, seen.adopt && seen.unread.is_none());
+                    checks.require(WithinPolicy, seen.adoptable);
+                }
+                (seen.finalizer, seen.mark) = (true, Some(cluster_uid.clone()));
+            }
+            (
+                Step::Create {
+                    partitions,
+                    assignments,
+                    anew,
+                },
+                stored,
+            ) => {
+                let replicas = seen.requested.replication;
+                checks.require(
+                    ValidSpec,
+                    assignments.first().map_or(1, Vec::len) == replicas as usize,
+                );
+                checks.require(RecordsStay, stored.is_none());
+                *stored = Some(Stored {
+                    partitions: *partitions,
+                    replicas,
+                    config: BTreeMap::new(),
+                    has_old_records: *anew,
+                });
+            }
+            (Step::Empty { .. }, Some(it)) => {
+                checks.require(RecordsStay, std::mem::take(&mut it.has_old_records));
+            }
+            (Step::Grow { partitions }, Some(it)) => it.partitions = *partitions,
+            (Step::Configure { entries }, Some(it)) => it.config.extend(entries.clone()),
+            (Step::DeleteTopic, stored) => {
+                checks.require(
+                    RecordsStay,
+                    seen.deletion.is_some_and(|it| it.delete_topic) && seen.heir.is_none(),
+                );
+                *stored = None;
+            }
+            (Step::HandOver { .. }, _) => seen.mark = None,
+            (Step::RemoveFinalizer { .. }, _) => seen.finalizer = false,
+            (_, None) => panic!("{step:?} without a topic"),
+        }
+    }
+
+    fn repair(&mut self) {
+        let seen = &mut self.seen;
+        (seen.cluster, seen.older, seen.unread) = (cluster(5), None, None);
+        (seen.adopt, seen.adoptable, self.is_silent) = (true, true, false);
+        seen.requested.problems.clear();
+        if let Some(it) = &self.stored {
+            seen.requested.partitions = seen.requested.partitions.max(it.partitions);
+            seen.requested.replication = it.replicas;
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.seen.deletion.is_some()
+    }
+
+    fn has_finalizer(&self) -> bool {
+        self.seen.finalizer
+    }
+
+    fn set_time(&mut self, now: DateTime<Utc>) {
+        self.now = now;
+    }
+}

@@ -1,0 +1,164 @@
+//! A user, the passwords in its Secret, and those that the proxy accepts.
+
+use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::Phase::{self, Ready, Upgrading};
+use rivven_fsm::access::Confirmation;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::topic::Cluster;
+use rivven_fsm::user::{Input, Observation, Rotation, Step};
+use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+
+use super::catalog::Property::{
+    HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
+};
+use super::run::Checks;
+use super::shared::{foreign, stopped, text, unavailable, unreadable};
+use super::world::{Event, SETTLE, Script, World};
+use crate::common::connects::ready_cluster;
+
+#[derive(Clone)]
+pub struct User {
+    seen: Observation,
+    /// The password that applications read. Passwords are numbered.
+    password: u32,
+    in_proxy: Vec<u32>,
+    is_policy_full: bool,
+    now: DateTime<Utc>,
+}
+
+impl User {
+    /// The passwords that the proxy should accept.
+    fn passwords(&self) -> Vec<u32> {
+        if self.seen.deletion || self.password == 0 {
+            return Vec::new();
+        }
+        let first = self.password - u32::from(self.seen.previous_until.is_some());
+        (first..=self.password + u32::from(self.seen.rotation == Rotation::Staged)).collect()
+    }
+}
+
+impl World for User {
+    const KIND: Kind = Kind::User;
+    type Step = Step;
+
+    const EVENTS: &[Event<Self>] = events! { |w, n|
+        "a rotation is requested" => if w.seen.rotation == Rotation::None { w.seen.rotation = Rotation::Requested; },
+        "a role is refused" => w.seen.refusals = vec![Cause::new(Reason::NameNotAllowed, text())],
+        "passwordSecretRef becomes unusable" => w.seen.password_problem = Some(text()),
+        "the object is deleted" => w.seen.deletion = true,
+        "the finalizer is removed" => w.seen.finalizer = false,
+        "the Secret is deleted" => w.seen.secret = Presence::Missing,
+        "the Secret is edited" => w.seen.secret = Presence::Drifted,
+        "somebody else takes the Secret's name" => w.seen.secret = foreign(),
+        "the Secret becomes unreadable" => w.seen.secret = unreadable(),
+        "the policy becomes too large" => w.is_policy_full = true,
+        "logins are turned off" => w.seen.has_logins = false,
+        "the cluster is stopped" => w.seen.cluster = stopped(),
+        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+        "the cluster bans the namespace" => w.seen.cluster = Cluster::NotAllowed,
+    };
+    const ACTORS: &[Event<Self>] = events! { |w, n|
+        "the proxy loads its policy" => w.in_proxy = if w.is_policy_full { Vec::new() } else { w.passwords() },
+    };
+    const STARTS: &[Script] = &[&[], &[SETTLE], &[SETTLE, ("a rotation is requested", 0)]];
+    const CHANGES: &[(Script, Script, &[Phase])] = &[(
+        &[SETTLE],
+        &[("a rotation is requested", 0)],
+        &[Upgrading, Ready],
+    )];
+
+    fn new() -> Self {
+        let mut seen = Observation::new("x".to_owned(), ready_cluster());
+        seen.has_logins = true;
+        Self {
+            seen,
+            password: 0,
+            in_proxy: Vec::new(),
+            is_policy_full: false,
+            now: crate::common::now(),
+        }
+    }
+
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Step> {
+        self.seen.recorded = recorded;
+        self.seen.confirmation = match (self.in_proxy == self.passwords(), self.is_policy_full) {
+            (true, _) => Confirmation::Confirmed,
+            (false, true) => Confirmation::LeftOut,
+            (false, false) => Confirmation::Pending,
+        };
+        let decision = Input::new(subject, &self.seen, &()).decide();
+        checks.refusing(
+            if self.seen.deletion {
+                "deletion"
+            } else {
+                "Secret"
+            },
+            [decision.reason],
+        );
+        checks.require(
+            HonestStatus,
+            decision.phase != Ready || self.in_proxy.contains(&self.password),
+        );
+        decision
+    }
+
+    fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        let seen = &mut self.seen;
+        if !matches!(step, Step::AddFinalizer | Step::RemoveFinalizer) {
+            checks.require(
+                OnlyOwnObjects,
+                ![foreign(), unreadable()].contains(&seen.secret),
+            );
+            checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
+            checks.require(ValidSpec, seen.has_logins);
+        }
+        match step {
+            Step::AddFinalizer => seen.finalizer = true,
+            Step::Apply => {
+                self.password += u32::from(seen.secret == Presence::Missing || self.password == 0);
+                seen.secret = Presence::Current;
+            }
+            Step::StagePassword => seen.rotation = Rotation::Staged,
+            Step::PromotePassword => {
+                self.password += 1;
+                checks.require(LoginFirst, self.in_proxy.contains(&self.password));
+                (seen.rotation, seen.previous_until) =
+                    (Rotation::None, Some(self.now + TimeDelta::minutes(10)));
+            }
+            Step::ExpirePassword => seen.previous_until = None,
+            Step::RemoveFinalizer => {
+                let has_proxy = seen.has_logins
+                    && !matches!(seen.cluster, Cluster::Missing | Cluster::Terminating);
+                checks.require(RevokedFirst, !has_proxy || self.in_proxy.is_empty());
+                seen.finalizer = false;
+            }
+            _ => panic!("{step:?} is not simulated"),
+        }
+    }
+
+    fn repair(&mut self) {
+        let seen = &mut self.seen;
+        (seen.cluster, seen.has_logins, seen.password_problem) = (ready_cluster(), true, None);
+        (seen.refusals, self.is_policy_full) = (Vec::new(), false);
+        if [foreign(), unreadable()].contains(&seen.secret) {
+            seen.secret = Presence::Missing;
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.seen.deletion
+    }
+
+    fn has_finalizer(&self) -> bool {
+        self.seen.finalizer
+    }
+
+    fn set_time(&mut self, now: DateTime<Utc>) {
+        self.now = now;
+    }
+}

@@ -1,0 +1,59 @@
+//! What the simulation of a kind provides.
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::{Decision, Kind, Phase, StepRules, Subject};
+
+use super::run::Checks;
+
+/// A name for the trace, and the effect.
+pub type Event<W> = (&'static str, fn(&mut W, u32));
+
+/// Events by name, each with its number. [`SETTLE`] may stand between them.
+pub type Script = &'static [(&'static str, u32)];
+
+/// Lets everybody act until the object is Ready.
+pub const SETTLE: (&str, u32) = ("the object becomes Ready", 0);
+
+pub trait World: Clone + 'static {
+    const KIND: Kind;
+    type Step: StepRules;
+
+    /// Changes of the spec, and faults.
+    const EVENTS: &[Event<Self>];
+    /// What Kubernetes, the brokers and the proxy do by themselves.
+    const ACTORS: &[Event<Self>];
+    /// Where sequences begin. Some begin within a change, where most guards matter.
+    const STARTS: &[Script];
+    /// Changes without a fault: the start, the event, and the phases that follow Ready.
+    const CHANGES: &[(Script, Script, &[Phase])];
+
+    /// An object that was just created.
+    fn new() -> Self;
+
+    /// Observes, calls `Input::decide`, and checks the status.
+    fn decide(
+        &mut self,
+        recorded: Option<Phase>,
+        subject: &Subject<'_>,
+        checks: &mut Checks,
+    ) -> Decision<Self::Step>;
+
+    /// Checks a step against the true state, which the operator may not see, and carries it out.
+    fn execute(&mut self, step: &Self::Step, checks: &mut Checks);
+
+    /// Ends all faults, and corrects the spec.
+    fn repair(&mut self);
+
+    fn is_deleted(&self) -> bool;
+
+    fn has_finalizer(&self) -> bool {
+        false
+    }
+
+    /// Whether records are lost, so that the object need not become Ready again.
+    fn is_beyond_repair(&self) -> bool {
+        false
+    }
+
+    fn set_time(&mut self, _now: DateTime<Utc>) {}
+}

@@ -4,6 +4,7 @@
 mod alerts;
 mod dashboards;
 mod fields;
+mod guards;
 mod reasons;
 mod reference;
 mod restarts;
@@ -21,6 +22,7 @@ use rivven_operator::process::metrics::METRICS;
 fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
     let mut files = vec![
         ("docs/reference/phases.md".to_owned(), reference::phases()),
+        ("docs/reference/guards.md".to_owned(), guards::page()),
         ("docs/reference/reasons.md".to_owned(), reasons::page()?),
         (
             "docs/reference/conditions.md".to_owned(),

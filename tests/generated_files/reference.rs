@@ -15,21 +15,22 @@ pub fn phases() -> String {
     for phase in Phase::ALL {
         let _ = writeln!(text, "| {phase} | {} |", meaning(phase));
     }
-    text.push_str("\nA phase changes only along the edges below. In addition, every phase can change to Terminating, which is final.\n");
+    text.push_str("\nA phase changes only along the edges below. In addition, every phase can change to Terminating, which is final. [Guards](guards.md) can hold a transition back. One without guards only reports what was observed or requested.\n");
     for kind in Kind::ALL {
         let _ = write!(text, "\n## {kind}\n\n```mermaid\nstateDiagram-v2\n");
         for edge in kind.table().edges {
             let from = edge.from.map_or("[*]", Phase::as_str);
             let _ = writeln!(text, "    {from} --> {}", edge.to);
         }
-        text.push_str("```\n\n| From | To | When |\n|---|---|---|\n");
+        text.push_str("```\n\n| From | To | When | Guards |\n|---|---|---|---|\n");
         for edge in kind.table().edges {
             let _ = writeln!(
                 text,
-                "| {} | {} | {} |",
+                "| {} | {} | {} | {} |",
                 edge.from.map_or("(new)", Phase::as_str),
                 edge.to,
-                edge.when
+                edge.when,
+                crate::guards::of_transition(kind, edge)
             );
         }
         if kind == Kind::Cluster {

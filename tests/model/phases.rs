@@ -7,10 +7,10 @@ use crate::support::cluster::Clustered;
 use crate::support::{Served, World, as_wanted, changed, cluster, released, text};
 
 /// Applies each change in turn, and checks every status that the operator writes for it.
-async fn check<B: Served>(spec: Value, changes: &[(Value, &str)]) {
+async fn check<B: Served>(object: Value, changes: &[(Value, &str)]) {
     let mut world = World::<B>::new(1);
     world.start(|_| {});
-    world.apply_and_settle(cluster(&spec)).await;
+    world.apply_and_settle(object).await;
     as_wanted(&world).await;
     for (change, phase) in changes {
         let since = world.sim.history().len();
@@ -40,7 +40,7 @@ async fn each_change_of_three_brokers_shows_only_its_own_phase() {
         (json!({ "storage": { "size": "2Gi" } }), "Scaling"),
         (json!({ "replicas": 3 }), "Scaling"),
     ];
-    check::<Clustered>(spec, &changes).await;
+    check::<Clustered>(cluster(&spec), &changes).await;
 }
 
 #[tokio::test(start_paused = true)]

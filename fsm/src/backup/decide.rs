@@ -8,19 +8,18 @@ use chrono::{DateTime, Utc};
 use super::guards::GUARDS;
 use super::observation::{Object, Observation, Success};
 use super::step::Step;
-use crate::cluster::{Presence, attempts};
 use crate::decision::{ConditionType, Decision};
+use crate::facts::{Cluster, Presence, attempts};
 use crate::guard::{Guard, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::topic::Cluster;
 
 /// How long after its scheduled time a backup may start. After that, Kubernetes skips the run.
 pub const LATEST_START: Duration = Duration::from_hours(1);
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides what to record and what to do next.
+/// Decides from the observation alone. The operator calls `Input::decide`.
 pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_with(GUARDS, observed, now)
 }

@@ -1,0 +1,36 @@
+//! What the Jobs of backups and restores have in common.
+
+use std::time::Duration;
+
+use crate::access::Confirmation;
+use crate::decision::Decision;
+use crate::warning::Warning;
+
+/// The login of a backup or restore, and its risky settings, which earlier releases accepted.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ArchiveJob {
+    pub login: Confirmation,
+    pub not_allowed: Vec<String>,
+    pub on_broker_volume: Option<String>,
+}
+
+impl ArchiveJob {
+    /// A step that records a result needs no login, and must run before the Job can be deleted.
+    pub(crate) fn apply<S>(
+        &self,
+        mut decision: Decision<S>,
+        is_running: bool,
+        records: fn(&mut S) -> bool,
+    ) -> Decision<S> {
+        let results: Vec<S> = decision.steps.extract_if(.., records).collect();
+        decision = self.login.hold(decision);
+        decision.steps.splice(..0, results);
+        if is_running {
+            // No watch reports the Job's progress.
+            decision = decision.look_again_in(Duration::from_secs(10));
+        }
+        decision = Warning::NOT_ALLOWED.report(decision, &self.not_allowed);
+        Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, self.on_broker_volume.as_slice())
+    }
+}

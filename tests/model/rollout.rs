@@ -7,7 +7,7 @@ use crate::level::{assert_enough, cases};
 use crate::support::cluster::{CALL_FAULTS, Clustered};
 use crate::support::play::differ_nowhere;
 use crate::support::{
-    CLUSTERS, EVENTS, SETS, TOPICS, World, as_wanted, assert_phase, assert_reason, change, cluster,
+    CLUSTERS, SETS, TOPICS, World, as_wanted, assert_phase, assert_reason, change, cluster,
     clustered, items, status, topic, until, until_reason,
 };
 use rivven_sim::{Behaviour, Fault, Key, Matcher, Session, Verb};
@@ -402,8 +402,7 @@ async fn an_eviction_that_finds_no_pod_is_not_reported_as_a_failure() {
             !evicted(&world, since).is_empty()
         })
         .await;
-        let types = world.each(EVENTS, "/type");
-        types.iter().filter(|it| *it == "Warning").count()
+        world.warnings("StepFailed")
     };
     assert!(warnings(500).await > 0);
     assert_eq!(warnings(404).await, 0);

@@ -10,7 +10,7 @@ use super::{level, optional, systems};
 use crate::checkout::{self, Test};
 use crate::kubernetes::Release;
 use crate::shell::program;
-use crate::{debian, tools};
+use crate::{debian, guards, tools};
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub(crate) enum Suite {
@@ -44,8 +44,11 @@ impl Suite {
         let (shared, own): (&[&str], &[Part]) = match self {
             Self::Model => (
                 &[parts::MODEL, parts::WITHOUT_CLUSTER],
-                // Only the simulator has one, but rustdoc must analyze every library to find it.
-                &[("doc tests", |show| count(checkout::examples()?, show))],
+                &[
+                    ("guards", |_| guards::run(None).map(|()| ONE)),
+                    // Only the simulator has one, but rustdoc must analyze every library to find it.
+                    ("doc tests", |show| count(checkout::examples()?, show)),
+                ],
             ),
             Self::Broker => (&[parts::BROKER], &[]),
             Self::Worker => (&[parts::WORKER], &[]),

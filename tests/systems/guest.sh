@@ -5,7 +5,7 @@ set -euo pipefail
 cache=$HOME/.cache/rivven-operator services=$*
 xtask() { "$RIVVEN_PROGRAMS/xtask-preflight" "$@"; }
 # The serial console drops what it has not sent when the machine powers off; stty waits for that.
-trap '[ $? = 0 ] || tail -n 15 "$cache"/demo/log/*.log || true; stty -F /dev/ttyS0 drain sane' EXIT
+trap '[ $? = 0 ] || tail -n 15 "$cache"/demo/{log,node-1/pod-logs/*/*}/*.log || true; stty -F /dev/ttyS0 drain sane' EXIT
 
 # What must not change, even while the cluster runs.
 owner() {

@@ -46,8 +46,12 @@ UNIT
 umount --recursive "$root"
 
 # Timers would start processes at random times, which guest.sh would report as left behind.
-timeout --foreground 90m qemu-system-x86_64 -accel tcg -cpu Nehalem -smp 2 -m 6144 -nic none -display none -monitor none -serial stdio -no-reboot \
-  -kernel "$system"/boot/vmlinuz-* -initrd "$system"/boot/initrd.img-* -drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" \
-  -append "root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.wants=quick-start.service \
-    systemd.mask=serial-getty@ttyS0.service systemd.mask=timers.target systemd.mask=cron.service" </dev/null | tee "$work/console"
+for _ in 1 2 3; do
+  timeout --foreground 90m qemu-system-x86_64 -accel tcg -cpu Nehalem -smp 2 -m 6144 -nic none -display none -monitor none -serial stdio -no-reboot \
+    -kernel "$system"/boot/vmlinuz-* -initrd "$system"/boot/initrd.img-* -drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" \
+    -append "root=/dev/vda rw console=ttyS0 quiet panic=-1 mitigations=off systemd.wants=quick-start.service \
+      systemd.mask=serial-getty@ttyS0.service systemd.mask=timers.target systemd.mask=cron.service" </dev/null | tee "$work/console"
+  # With two processors, QEMU 7.2 sometimes runs a breakpoint that the booting kernel has already removed from its code.
+  grep -aq 'int3: 0000' "$work/console" || break
+done
 grep -aq '^The stock machine has passed' "$work/console"

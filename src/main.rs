@@ -226,6 +226,7 @@ async fn operate(
         move |caches| {
             let observer = Observer::new(client, caches, brokers, domain)
                 .with_kubelets(kubelets)
+                .with_node_recovery(args.node_recovery)
                 .with_allowed(allowed)
                 .with_backup_image(image.as_deref())
                 .with_namespace(namespace.as_deref().map(str::trim));

@@ -125,6 +125,14 @@ pub const CONTAINER: &str = "rivven";
 pub(crate) const PROXY_CONTAINER: &str = "tls-proxy";
 /// Name of the container that keeps a broker's write-ahead log empty.
 pub(crate) const TRIMMER_CONTAINER: &str = "wal-trimmer";
+/// Name of the init container that checks and repairs a broker's volume.
+pub(crate) const CHECK_CONTAINER: &str = "check-volume";
+/// Annotation of a broker's pod: its proxy works around the broker's faults.
+pub(crate) const WORKAROUNDS: &str = "rivven.io/workarounds";
+/// Annotation of a broker's pod: its proxy enforces `maxMessageBytes` of topics.
+pub(crate) const MESSAGE_LIMITS: &str = "rivven.io/message-limits";
+/// Annotation of a cluster: the id of the damage to its volume that a person has accepted.
+pub(crate) const CONFIRM_DAMAGE: &str = "rivven.io/confirm-damage";
 /// Annotation of a broker's pod: the Secrets of its TLS proxy, as JSON.
 pub(crate) const TLS_PROXY: &str = "rivven.io/tls-proxy";
 /// Annotation of a broker's pod: its proxy checks logins. Annotation of a cluster's ConfigMap: `auth` of

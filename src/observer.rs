@@ -33,6 +33,7 @@ pub(crate) struct Settings {
     pub allowed: Allowed,
     pub namespace: Option<Arc<str>>,
     pub backup_image: Option<Arc<str>>,
+    pub node_recovery: bool,
 }
 
 /// Limits the work that takes much memory or processor time.
@@ -96,6 +97,13 @@ impl Observer {
     #[must_use]
     pub fn with_backup_image(mut self, image: Option<&str>) -> Self {
         self.settings.backup_image = image.map(Arc::from);
+        self
+    }
+
+    /// Sets whether the operator may read nodes, and read and patch volumes.
+    #[must_use]
+    pub const fn with_node_recovery(mut self, is_allowed: bool) -> Self {
+        self.settings.node_recovery = is_allowed;
         self
     }
 

@@ -76,6 +76,10 @@ volumeFigures:
   # Read the usage of the brokers' volumes from the kubelets. Adds a ServiceAccount that may read their statistics, and nothing else.
   enabled: false
 
+nodeRecovery:
+  # Let the operator read nodes, and read and patch PersistentVolumes. storage.rebuild.onNodeLoss needs it.
+  enabled: false
+
 serviceAccount:
   create: true
   # Empty: the name of the Deployment if the chart creates the account, else `default`.

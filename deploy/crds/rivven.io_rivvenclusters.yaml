@@ -1735,15 +1735,30 @@ spec:
                 description: The containers that run beside a released broker (0.0.22).
                 nullable: true
                 properties:
+                  proxyDisabled:
+                    description: >-
+                      Run no proxy. The published clients can then lose acknowledged records, or
+                      hang. Refused if TLS, logins or another setting need the proxy.
+                    type: boolean
                   proxyEnabled:
                     description: >-
-                      Run the proxy even without TLS and logins. It gives idempotent producers unique
-                      ids, without which the broker can drop acknowledged records after a restart.
+                      Require the proxy. It runs by default, but is then left out where it would keep
+                      the pod from starting.
+                    type: boolean
+                  proxyEnforcesMaxMessageBytes:
+                    description: >-
+                      The proxy enforces `config.maxMessageBytes` of each topic where it is not the
+                      default.
+                    type: boolean
+                  proxyRefusesTransactions:
+                    description: The proxy refuses transactions.
                     type: boolean
                   tlsProxy:
                     description: >-
-                      The proxy, which terminates TLS and checks logins. By default it requests 50m
-                      CPU and 32Mi of memory, with a limit of 256Mi.
+                      The proxy, which works around the broker's faults, terminates TLS and checks
+                      logins. By default it requests 50m CPU and 32Mi of memory, with a limit of 256Mi.
+                      If nothing requires it and the broker is Guaranteed, it has 250m and 256Mi as
+                      requests and limits.
                     nullable: true
                     properties:
                       resources:
@@ -1866,7 +1881,8 @@ spec:
                   walTrimmer:
                     description: >-
                       The container that keeps the write-ahead log empty. By default it requests 10m
-                      CPU and 32Mi of memory, with a limit of 32Mi.
+                      CPU and 32Mi of memory, with a limit of 32Mi. The init container that checks the
+                      volume gets the same.
                     nullable: true
                     properties:
                       resources:
@@ -2063,6 +2079,9 @@ spec:
                         - OnRequest
                         - Automatic
                         type: string
+                      onNodeLoss:
+                        description: "Also rebuild, in either mode, when the only node that reaches the volume has been dead for `delaySeconds`: deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The old volume is retained. Needs `nodeRecovery` in the operator's chart."
+                        type: boolean
                     required:
                     - backupRef
                     type: object
@@ -2163,7 +2182,10 @@ spec:
                 - message: "tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret"
                   rule: "!has(self.certSecretName) || !has(self.issuerRef)"
               tolerations:
-                description: Taints that brokers tolerate.
+                description: >-
+                  Taints that brokers tolerate. An entry for `node.kubernetes.io/unreachable`
+                  with `tolerationSeconds` sets how long a pod stays on an unreachable node;
+                  Kubernetes' default is 300.
                 items:
                   description: >-
                     The pod this Toleration is attached to tolerates any taint that matches the

@@ -735,6 +735,56 @@ tests:
     alert_rule_test:
       - alertname: RivvenWalNotTrimmed
         eval_time: 2h
+  - name: RivvenVolumeDamaged fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeIntact",status="False",reason="VolumeDamaged"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenVolumeDamaged
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'A power cut has hidden records or reused offsets in cluster a/x'
+              description: 'The condition VolumeIntact names the partitions, and says how to confirm the damage.'
+              runbook_url: 'docs/on-call.md#something-is-not-ready'
+  - name: RivvenVolumeDamaged is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeChecked",status="False",reason="VolumeUnchecked"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenVolumeDamaged
+        eval_time: 2h
+  - name: RivvenBrokerUnprotected fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeChecked",status="False",reason="VolumeUnchecked"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenBrokerUnprotected
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The broker of cluster a/x runs without a protection'
+              description: 'Acknowledged records can be lost. The condition VolumeChecked or ClientsProtected says why.'
+              runbook_url: 'docs/on-call.md#something-is-not-ready'
+  - name: RivvenBrokerUnprotected is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenBrokerUnprotected
+        eval_time: 2h
   - name: RivvenRestartAdvised fires
     interval: 1m
     input_series:

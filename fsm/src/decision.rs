@@ -107,6 +107,15 @@ condition_types! {
     TablesInSync,
     /// The proxy has all logins, roles and rules. Absent if it has, or without logins.
     AccessApplied,
+    /// The volume was checked before the broker started. Absent if the check found nothing to repair.
+    VolumeChecked,
+    /// No power cut has made the broker hide records or reuse offsets. Absent if none has, or once you
+    /// have confirmed it.
+    VolumeIntact,
+    /// The proxy works around the broker's faults. Absent if it does, or if it is turned off.
+    ClientsProtected,
+    /// Only backups of the current broker have written to the archive. Absent if that is so.
+    ArchiveHasOneWriter,
 }
 
 impl ConditionType {
@@ -141,6 +150,10 @@ impl ConditionType {
             | Self::ExpiredRecordsSaved
             | Self::TablesInSync
             | Self::AccessApplied
+            | Self::VolumeChecked
+            | Self::VolumeIntact
+            | Self::ClientsProtected
+            | Self::ArchiveHasOneWriter
             | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected

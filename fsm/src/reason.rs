@@ -418,6 +418,20 @@ reasons! {
     NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
     AccessNotApplied => "Correct what the message names. See docs/logins.md#when-something-fails.",
+    /// The node of the only broker does not report to Kubernetes. The broker may still run there.
+    NodeUnreachable => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/lost-nodes.md.",
+    /// The node of the only broker is deleted, or is unreachable and tainted as out of service.
+    NodeLost => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/lost-nodes.md.",
+    /// The broker's volume was not checked before it started.
+    VolumeUnchecked => "Without the check, a power cut can hide acknowledged records. See docs/power-cuts.md.",
+    /// The check before the broker's start has repaired what a power cut left on its volume.
+    VolumeRepaired => "Nothing to do.",
+    /// The broker has started unchecked after a power cut, and has hidden records or reused offsets.
+    VolumeDamaged => "See docs/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
+    /// No proxy works around the broker's faults.
+    ClientsUnprotected => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/applications.md.",
+    /// A backup of the broker from before a rebuild has uploaded records after it.
+    UploadsSuperseded => "Turn the old broker's machine off. Restores leave these records out, and the archive keeps them. See docs/lost-nodes.md.",
 }
 
 impl fmt::Display for Reason {

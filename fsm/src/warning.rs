@@ -103,6 +103,22 @@ impl Warning {
         condition: ConditionType::AccessApplied,
         reason: Reason::AccessNotApplied,
     };
+    pub(crate) const VOLUME_UNCHECKED: Self = Self {
+        condition: ConditionType::VolumeChecked,
+        reason: Reason::VolumeUnchecked,
+    };
+    pub(crate) const VOLUME_DAMAGED: Self = Self {
+        condition: ConditionType::VolumeIntact,
+        reason: Reason::VolumeDamaged,
+    };
+    pub(crate) const CLIENTS_UNPROTECTED: Self = Self {
+        condition: ConditionType::ClientsProtected,
+        reason: Reason::ClientsUnprotected,
+    };
+    pub(crate) const UPLOADS_SUPERSEDED: Self = Self {
+        condition: ConditionType::ArchiveHasOneWriter,
+        reason: Reason::UploadsSuperseded,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
         Self::ACCESS_NOT_APPLIED,
@@ -126,6 +142,10 @@ impl Warning {
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,
         Self::ARCHIVE_ON_BROKER_VOLUME,
+        Self::VOLUME_UNCHECKED,
+        Self::VOLUME_DAMAGED,
+        Self::CLIENTS_UNPROTECTED,
+        Self::UPLOADS_SUPERSEDED,
     ];
 
     /// Adds the condition if there are findings.

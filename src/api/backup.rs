@@ -198,6 +198,11 @@ pub struct Rebuild {
     #[serde(default = "delay_seconds")]
     #[schemars(range(min = 5, max = 86_400))]
     pub delay_seconds: u32,
+    /// Also rebuild, in either mode, when the only node that reaches the volume has been dead for
+    /// `delaySeconds`: deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The
+    /// old volume is retained. Needs `nodeRecovery` in the operator's chart.
+    #[serde(default, skip_serializing_if = "super::common::is_false")]
+    pub on_node_loss: bool,
 }
 
 /// Refers to a `RivvenBackup` of the same namespace.

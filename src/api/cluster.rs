@@ -1,4 +1,5 @@
 //! `RivvenCluster`: the spec.
+#![allow(clippy::struct_excessive_bools, reason = "independent settings")]
 
 use std::collections::BTreeMap;
 
@@ -122,7 +123,8 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
-    /// Taints that brokers tolerate.
+    /// Taints that brokers tolerate. An entry for `node.kubernetes.io/unreachable` with
+    /// `tolerationSeconds` sets how long a pod stays on an unreachable node; Kubernetes' default is 300.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
@@ -219,16 +221,27 @@ pub struct RivvenClusterSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Sidecars {
-    /// Run the proxy even without TLS and logins. It gives idempotent producers unique ids, without
-    /// which the broker can drop acknowledged records after a restart.
+    /// Require the proxy. It runs by default, but is then left out where it would keep the pod from
+    /// starting.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enabled: bool,
-    /// The proxy, which terminates TLS and checks logins. By default it requests 50m CPU and 32Mi of
-    /// memory, with a limit of 256Mi.
+    /// Run no proxy. The published clients can then lose acknowledged records, or hang. Refused if TLS,
+    /// logins or another setting need the proxy.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub proxy_disabled: bool,
+    /// The proxy refuses transactions.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub proxy_refuses_transactions: bool,
+    /// The proxy enforces `config.maxMessageBytes` of each topic where it is not the default.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub proxy_enforces_max_message_bytes: bool,
+    /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default
+    /// it requests 50m CPU and 32Mi of memory, with a limit of 256Mi. If nothing requires it and the
+    /// broker is Guaranteed, it has 250m and 256Mi as requests and limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_proxy: Option<Sidecar>,
     /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of
-    /// memory, with a limit of 32Mi.
+    /// memory, with a limit of 32Mi. The init container that checks the volume gets the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_trimmer: Option<Sidecar>,
 }

@@ -5,18 +5,34 @@ use rivven_fsm::pattern::matches;
 
 use super::cluster::RivvenClusterSpec;
 use super::security::{AuthMechanism, RbacSpec};
-use crate::broker::capabilities::proxy_knows_protocol;
+use crate::broker::capabilities::{may_need_workarounds, proxy_knows_protocol};
 
 impl RivvenClusterSpec {
-    /// Returns true if the broker's pod has a proxy.
+    /// Returns true if the spec requires a proxy.
     pub(crate) fn has_proxy(&self, broker: Capabilities) -> bool {
         self.tls.enabled && broker.uses_tls_proxy()
-            || self.requests_proxy() && self.proxy_can_inspect(broker)
+            || self.requests_proxy() && self.proxy_can_protect(broker)
             || self.proxy_checks_logins(broker)
     }
 
     pub(crate) fn requests_proxy(&self) -> bool {
-        self.sidecars.as_ref().is_some_and(|it| it.proxy_enabled)
+        self.sidecars.as_ref().is_some_and(|it| {
+            it.proxy_enabled || it.proxy_refuses_transactions || it.proxy_enforces_max_message_bytes
+        })
+    }
+
+    fn disables_proxy(&self) -> bool {
+        self.sidecars.as_ref().is_some_and(|it| it.proxy_disabled)
+    }
+
+    /// Returns true if the broker gets a proxy that nobody asked for.
+    pub(crate) fn has_default_proxy(&self, broker: Capabilities) -> bool {
+        self.proxy_can_protect(broker) && !self.has_proxy(broker) && !self.disables_proxy()
+    }
+
+    /// Returns true if the broker may be one whose faults the proxy knows. The proxy asks it.
+    pub(crate) fn proxy_can_protect(&self, broker: Capabilities) -> bool {
+        broker.uses_tls_proxy() && !broker.auth && may_need_workarounds(self.release())
     }
 
     /// Returns true if a proxy could decode the requests to this broker.
@@ -67,8 +83,12 @@ impl RivvenClusterSpec {
                 "auth.rbac: needs auth.rbac.configMapName, because this broker version checks logins itself",
             ),
             (
-                self.requests_proxy() && !self.proxy_can_inspect(broker),
-                "sidecars.proxyEnabled: the proxy knows the protocol of Rivven 0.0.22 only; remove it",
+                self.requests_proxy() && !self.proxy_can_protect(broker),
+                "sidecars.proxyEnabled, proxyRefusesTransactions, proxyEnforcesMaxMessageBytes: the proxy knows the protocol of Rivven 0.0.22 only; remove them",
+            ),
+            (
+                self.disables_proxy() && self.has_proxy(broker),
+                "sidecars.proxyDisabled: tls, auth or another field of sidecars needs the proxy; remove it",
             ),
         ];
         let found = problems.into_iter().filter(|(is_wrong, _)| *is_wrong);

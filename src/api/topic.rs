@@ -87,7 +87,8 @@ pub struct RivvenTopicSpec {
     /// Configuration of the topic.
     #[serde(default)]
     pub config: TopicConfig,
-    /// Access rules. Not every broker version enforces them: see the condition `AclsApplied`.
+    /// Access rules. No effect unless the cluster sets `auth.enabled` and `auth.rbac.enabled`:
+    /// see the condition `AclsApplied`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["principal".into()]))]
@@ -115,21 +116,24 @@ pub struct TopicConfig {
     #[serde(default = "retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub retention_bytes: i64,
-    /// Size of a segment file in bytes.
+    /// Size of a segment file in bytes. No effect on Rivven 0.0.22: set `config.logSegmentBytes` of the
+    /// cluster.
     #[serde(default = "segment_bytes")]
     #[schemars(range(min = 1024, max = 9_007_199_254_740_991_i64))]
     pub segment_bytes: i64,
     /// What happens to old records.
     #[serde(default)]
     pub cleanup_policy: CleanupPolicy,
-    /// Compression that the broker applies.
+    /// Compression that the broker applies. No effect on Rivven 0.0.22, which compresses nothing.
     #[serde(default)]
     pub compression_type: CompressionType,
-    /// How many replicas must be in sync for a write to be acknowledged.
+    /// How many replicas must be in sync for a write to be acknowledged. No effect on Rivven 0.0.22,
+    /// which has one replica.
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: i32,
-    /// Largest record batch in bytes.
+    /// Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster sets
+    /// `sidecars.proxyEnforcesMaxMessageBytes` and this is not the default.
     #[serde(default = "max_message_bytes")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_message_bytes: i64,

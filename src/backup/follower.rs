@@ -70,6 +70,7 @@ pub(super) async fn observe(
                 follower.error = status.error.map(|error| sanitize(&error, &[]));
                 follower.diverged = status.diverged.map(|what| sanitize(&what, &[]));
                 follower.missed = status.missed.map(sanitized);
+                follower.superseded = status.superseded.map(|what| sanitize(&what, &[]));
                 follower.left_out = status.left_out.map(|names| sanitize(&names, &[]));
             }
             Err(why) => follower.error = Some(why.to_owned()),

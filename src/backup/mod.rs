@@ -78,6 +78,7 @@ impl Reconciler for RivvenBackup {
             let shortfalls = last.shortfalls.clone();
             (findings.incomplete, findings.not_pruned) =
                 (shortfalls.incomplete, shortfalls.not_pruned);
+            findings.superseded = shortfalls.superseded;
         }
         if view
             .desired
@@ -103,6 +104,7 @@ impl Reconciler for RivvenBackup {
         }
         if let Some((last, follower)) = last.as_mut().zip(findings.follower.as_ref()) {
             findings.is_unrecorded = update(&mut last.shortfalls, follower);
+            findings.superseded = follower.superseded.clone().or(findings.superseded);
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
         findings.missed = missed.filter(|missed| missed.is_open(confirmed_gap(self)));

@@ -322,6 +322,7 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
         last.shortfalls = Shortfalls {
             incomplete: clean(shortfalls.incomplete),
             not_pruned: clean(shortfalls.not_pruned),
+            superseded: clean(shortfalls.superseded),
             left_out: clean(shortfalls.left_out),
             missed: shortfalls.missed,
         };

@@ -71,6 +71,11 @@ pub(crate) fn proxy_knows_protocol(version: &str) -> bool {
     version.strip_prefix('v').unwrap_or(version) == "0.0.22"
 }
 
+/// Returns true for 0.0.22, and for a tag such as `latest` that may name it.
+pub(crate) fn may_need_workarounds(version: &str) -> bool {
+    proxy_knows_protocol(version) || Version::parse(version.trim_start_matches('v')).is_err()
+}
+
 /// Returns the capabilities of `version`.
 pub fn capabilities(version: &str) -> Capabilities {
     match Version::parse(version.strip_prefix('v').unwrap_or(version)) {

@@ -14,7 +14,7 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Findings, Input, Step};
+use rivven_fsm::cluster::{Findings, Input, Object, Step};
 use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
 
 use self::execute::canary::record_canary;
@@ -59,7 +59,11 @@ impl Reconciler for RivvenCluster {
             conditions::connection_limit(observer, self, seen, first.zip(view.token.as_ref()))
                 .await;
 
-        let ([.., uid], mut findings) = (identity(&self.metadata), Findings::default());
+        let ([.., uid], set) = (
+            identity(&self.metadata),
+            view.live.get(&Object::StatefulSet),
+        );
+        let mut findings = observe::protection::observe(observer, self, seen, set);
         findings.connection_limit = limit;
         findings.retention = retention_status(caches, memory, self, seen);
         findings.kept_records = conditions::kept_records(memory, self);
@@ -133,6 +137,9 @@ impl Reconciler for RivvenCluster {
             Step::RecordCanary(state) => record_canary(executor, self, state).await,
             Step::RecordRebuild(stage) => {
                 execute::restore::record_rebuild(executor, self, *stage).await
+            }
+            Step::RetainVolume { volume } => {
+                execute::restore::retain_volume(executor, self, volume).await
             }
             _ => cluster_step(executor, self, &observed.view, brokers, step).await,
         }

@@ -160,6 +160,15 @@ pub(crate) fn has_cpu_limit(main: &Container) -> bool {
     limit(main, "cpu").is_some()
 }
 
+/// Returns true if a container with these resources allows its pod the class Guaranteed.
+pub(crate) fn is_guaranteed(resources: &ResourceRequirements) -> bool {
+    ["cpu", "memory"].into_iter().all(|name| {
+        let [request, limit] =
+            [&resources.requests, &resources.limits].map(|it| nanos(&it.as_ref()?.get(name)?.0));
+        limit.is_some() && request.or(limit) == limit
+    })
+}
+
 pub(crate) fn limit<'a>(container: &'a Container, resource: &str) -> Option<&'a Quantity> {
     container.resources.as_ref()?.limits.as_ref()?.get(resource)
 }

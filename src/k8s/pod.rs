@@ -122,6 +122,24 @@ fn readiness(pod: &Pod) -> (bool, Option<DateTime<Utc>>) {
     (serves, changed.max(started_at(pod)))
 }
 
+/// Returns true if a pod is or was ready. Its first conditions are all set when the kubelet admits it.
+pub(crate) fn has_been_ready(pod: &Pod) -> bool {
+    let changed = condition(pod, "Ready").and_then(|it| it.last_transition_time.as_ref());
+    let admitted = pod.status.as_ref().and_then(|it| it.start_time.as_ref());
+    changed
+        .zip(admitted)
+        .is_some_and(|(changed, admitted)| (time(changed) - time(admitted)).num_seconds() > 1)
+}
+
+/// Returns true if the node controller has marked a pod as not ready, because its kubelet is silent.
+/// It leaves the containers as the kubelet last reported them.
+pub(crate) fn has_silent_kubelet(pod: &Pod) -> bool {
+    condition(pod, "ContainersReady").is_some_and(|it| it.status == "True")
+        && condition(pod, "Ready").is_some_and(|it| {
+            it.status == "False" && it.reason.as_deref() != Some("ReadinessGatesNotReady")
+        })
+}
+
 /// Returns true if a resizer works on the claim.
 pub(crate) fn has_resizer(claim: &PersistentVolumeClaim) -> bool {
     claim.status.as_ref().is_some_and(|status| {
@@ -154,12 +172,12 @@ pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
 }
 
 pub(crate) fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
-    pod.status
-        .as_ref()?
+    let status = pod.status.as_ref()?;
+    let lists = status
         .container_statuses
-        .as_ref()?
         .iter()
-        .find(|c| c.name == name)
+        .chain(&status.init_container_statuses);
+    lists.flatten().find(|c| c.name == name)
 }
 
 pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {

@@ -85,7 +85,7 @@ pub(crate) fn private_secret(
     volume
 }
 
-pub(super) fn claim(name: &str, claim: &str) -> Volume {
+pub(crate) fn claim(name: &str, claim: &str) -> Volume {
     Volume {
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
             claim_name: claim.into(),

@@ -142,6 +142,11 @@ pub struct RunArgs {
     )]
     pub volume_figures_account: String,
 
+    /// Read the node and the volume of a broker that is down, and retain the volume of a dead node.
+    /// Needs the permissions that the chart's value nodeRecovery.enabled grants.
+    #[arg(long, env = "NODE_RECOVERY")]
+    pub node_recovery: bool,
+
     /// The image that holds /rivven-backup, /rivven-proxy and /rivven-wal-trimmer: the operator's own.
     /// Empty: backups and TLS are refused for released brokers, and their log is not trimmed.
     #[arg(

@@ -47,6 +47,8 @@ pub(crate) struct Shortfalls {
     pub(crate) incomplete: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) not_pruned: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) superseded: Option<String>,
     /// A follower updates these two between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) missed: Option<Missed>,

@@ -2,7 +2,7 @@
 //!
 //! Its pod has the placement and the images of the new one, and runs them with `--version`. It
 //! requests only what the new pod needs in addition, because the running one still holds its share
-//! of the node and of the quota. It has no volume, and no priority that could preempt others.
+//! of the node and of the quota. It mounts no volume, and has no priority that could preempt others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,18 +42,33 @@ impl Change<'_> {
         tried(self.before) != tried(self.after) || self.increase().iter().any(|more| *more > 0)
     }
 
+    /// Returns true if the pod may not fit its node any more.
+    pub(crate) fn affects_scheduling(&self) -> bool {
+        let nodes = |pod: &Template| PodSpec {
+            image_pull_secrets: None,
+            ..placement(&pod.spec)
+        };
+        nodes(self.before) != nodes(self.after) || self.increase().iter().any(|more| *more > 0)
+    }
+
     /// Returns the additional requests, in millicores and in MiB.
-    fn increase(&self) -> [i128; 2] {
+    pub(crate) fn increase(&self) -> [i128; 2] {
+        let (before, after) = (self.requests(self.before), self.total());
+        [after[0] - before[0], after[1] - before[1]]
+    }
+
+    /// Returns all requests of the new pod.
+    pub(crate) fn total(&self) -> [i128; 2] {
+        self.requests(self.after)
+    }
+
+    fn requests(&self, pod: &Template) -> [i128; 2] {
         // The little that a new trimmer requests is not worth a Job.
         let had_trimmer = self.before.containers().any(is_trimmer);
-        let more = |resource, unit: i128| {
-            let [before, after] = [self.before, self.after].map(|pod| {
-                let counted = pod.containers().filter(|it| had_trimmer || !is_trimmer(it));
-                total(counted.filter_map(|it| request(it, resource)))
-            });
-            (after - before) / unit
-        };
-        [more("cpu", 1_000_000), more("memory", 1_000_000_000 << 20)]
+        [("cpu", 1_000_000), ("memory", 1_000_000_000 << 20)].map(|(resource, unit)| {
+            let counted = pod.containers().filter(|it| had_trimmer || !is_trimmer(it));
+            total(counted.filter_map(|it| request(it, resource))) / unit
+        })
     }
 
     /// Renders the Job. It prefers the node of the pods with the labels `beside`, which then has the
@@ -65,11 +80,23 @@ impl Change<'_> {
         labels: &BTreeMap<String, String>,
         beside: &BTreeMap<String, String>,
     ) -> Value {
+        let mut pod = self.pod(owner, labels, self.increase());
+        pod.prefer_node_of(beside.clone());
+        job_of(&pod, owner, name, labels)
+    }
+
+    /// Renders the Job's pod, with these millicores and MiB.
+    pub(crate) fn pod(
+        &self,
+        owner: &Owner<'_>,
+        labels: &BTreeMap<String, String>,
+        requests: [i128; 2],
+    ) -> Template {
         let after = self.after;
         let sidecars = essential(after).skip(1);
-        let mut pod = Template::new(
+        Template::new(
             metadata::of_job_pods(owner.inherited, labels),
-            print_version(&after.main, self.increase()),
+            print_version(&after.main, requests),
             PodSpec {
                 containers: sidecars.map(|it| print_version(it, LEAST)).collect(),
                 restart_policy: Some("Never".into()),
@@ -78,13 +105,19 @@ impl Change<'_> {
                 service_account_name: after.spec.service_account_name.clone(),
                 ..placement(&after.spec)
             },
-        );
-        pod.prefer_node_of(beside.clone());
-
-        let mut metadata = metadata::of(owner, name, labels);
-        metadata["annotations"][names::SOURCE] = json!(pod.hash());
-        json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
+        )
     }
+}
+
+pub(crate) fn job_of(
+    pod: &Template,
+    owner: &Owner<'_>,
+    name: &str,
+    labels: &BTreeMap<String, String>,
+) -> Value {
+    let mut metadata = metadata::of(owner, name, labels);
+    metadata["annotations"][names::SOURCE] = json!(pod.hash());
+    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
 }
 
 fn is_trimmer(container: &Container) -> bool {

@@ -18,6 +18,9 @@ pub(crate) struct State {
     pub stage: Stage,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuilt_at: Option<DateTime<Utc>>,
+    /// The `PersistentVolumes` of dead nodes that were retained since the last rebuild.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<String>,
 }
 
 pub(crate) fn recorded(cluster: &RivvenCluster) -> State {

@@ -1,6 +1,7 @@
 //! Reconciles a `RivvenTopic`.
 
 pub(crate) mod execute;
+mod ignored;
 pub(crate) mod observe;
 pub(crate) mod status;
 
@@ -46,6 +47,7 @@ impl Reconciler for RivvenTopic {
         findings.hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
             .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now()));
         findings.withheld = withheld(&observer.caches, self);
+        findings.ignored = ignored::settings(&observer.caches, self);
         findings.rules =
             proxy_rules(observer, self).filter(|_| view.observation.acls != Acls::None);
         Ok(Observed { view, findings })

@@ -458,6 +458,36 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
             },
             Alert {
+                name: "RivvenVolumeDamaged",
+                severity: "critical",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{type="VolumeIntact",status="False"}) == 1"#,
+                wait: "0m",
+                summary: "A power cut has hidden records or reused offsets in cluster {{ $labels.namespace }}/{{ $labels.name }}",
+                description: "The condition VolumeIntact names the partitions, and says how to confirm the damage.",
+                section: "something-is-not-ready",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeIntact",status="False",reason="VolumeDamaged"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeChecked",status="False",reason="VolumeUnchecked"} 1"#,
+                ],
+            },
+            Alert {
+                name: "RivvenBrokerUnprotected",
+                severity: "warning",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{reason=~"VolumeUnchecked|ClientsUnprotected"}) == 1"#,
+                wait: "15m",
+                summary: "The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without a protection",
+                description: "Acknowledged records can be lost. The condition VolumeChecked or ClientsProtected says why.",
+                section: "something-is-not-ready",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeChecked",status="False",reason="VolumeUnchecked"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"} 1"#,
+                ],
+            },
+            Alert {
                 name: "RivvenRestartAdvised",
                 severity: "info",
                 expr: r#"max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"}) == 1"#,

@@ -25,6 +25,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Brokers and pods",
         "BrokerExited BrokerNotReady BrokerNotStopped BrokerRefused BrokerSilent \
          BrokerUnreachable BrokersStarting ConnectionLimitReached ContainerConfigError CrashLoop \
+         ClientsUnprotected NodeLost NodeUnreachable \
          ImagePullFailed OutOfMemory PodCannotStart PodFailed PodRefused Unschedulable",
     ),
     (
@@ -41,12 +42,12 @@ const SUBJECTS: &[(&str, &str)] = &[
          StaleVolume StoppedToGrow StorageClassChangeRefused \
          StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
          VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
-         WritesRefused",
+         VolumeRepaired VolumeUnchecked WritesRefused",
     ),
     (
         "Lost records",
         "NothingRestored RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing \
-         VolumeLost",
+         UploadsSuperseded VolumeDamaged VolumeLost",
     ),
     (
         "Backups and restores",

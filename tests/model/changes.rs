@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::one_broker::{close_windows, message, reports, restart_operator, running};
 use crate::support::{
-    CLUSTERS, SETS, World, as_wanted, assert_phase, change, cluster, condition, pods, ready,
+    CLUSTERS, SETS, World, as_wanted, assert_phase, change, cluster, condition, over, pods, ready,
     restarted, status, until,
 };
 
@@ -317,4 +317,40 @@ async fn a_size_without_a_unit_is_reported() {
     change(&world, &json!({ "storage": { "size": "10Gi" } }));
     ready(&world, 1).await.unwrap();
     assert!(condition(&status(&world), "SizePlausible").is_null());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_larger_pod_must_fit_the_node_of_the_broker_or_as_a_whole_another_that_reaches_its_volume()
+ {
+    let memory = |size| json!({ "resources": { "requests": { "memory": size } } });
+    let world = running().await;
+    change(&world, &memory("8Gi"));
+    ready(&world, 1).await.unwrap();
+    // The broker's node is full, another has 10Gi, and the volume cannot leave their zone.
+    world.behave(|pod| {
+        let spec = &pod["spec"];
+        let request = spec["containers"][0]["resources"]["requests"]["memory"].as_str()?;
+        let is_too_large = rivven_operator::api::quantity::bytes(request) > Some(10 << 30);
+        let is_beside = spec["affinity"]["podAffinity"]
+            .to_string()
+            .contains("required");
+        let leaves_volume = spec["nodeSelector"]["zone"] == "b" && spec["volumes"].is_array();
+        (is_too_large || is_beside || leaves_volume)
+            .then(|| Behaviour::Unschedulable("no node".to_owned()))
+    });
+    let before = (template(&world), broker(&world));
+    for wrong in [
+        memory("12Gi"),
+        over(memory("8Gi"), &json!({ "nodeSelector": { "zone": "b" } })),
+    ] {
+        change(&world, &wrong);
+        world.pass(40).await;
+        assert_phase(&status(&world), "Ready", "NoNodeFits");
+        assert_eq!((template(&world), broker(&world)), before);
+    }
+    change(
+        &world,
+        &over(memory("9Gi"), &json!({ "nodeSelector": null })),
+    );
+    until(&world, "accepted", |_| template(&world) != before.0).await;
 }

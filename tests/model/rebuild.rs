@@ -13,7 +13,7 @@ use crate::support::{
     topic_of_x, until, until_reason,
 };
 
-const CLAIM: &str = "data-rivven-x-0";
+pub const CLAIM: &str = "data-rivven-x-0";
 
 fn rebuilds_succeed(world: &World) {
     let lost = json!([{ "topic": "orders", "partition": 2, "from": 12, "to": 1_000_012 }]);
@@ -21,7 +21,7 @@ fn rebuilds_succeed(world: &World) {
     restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));
 }
 
-async fn protected(mode: &str) -> World {
+pub async fn protected(mode: &str) -> World {
     let world = followed().await;
     rebuilds_succeed(&world);
     let broker = world.uid("pods", "rivven-x-0");
@@ -45,7 +45,7 @@ fn has_started(world: &World) -> bool {
 }
 
 /// Waits for Ready, and fails if a broker starts before the Job has written its volume.
-async fn rebuilt(world: &World) {
+pub async fn rebuilt(world: &World) {
     until(world, "the old broker gone", |_| !has_started(world)).await;
     until(world, "rebuilt", |status| {
         let job = world

@@ -13,8 +13,9 @@ use crate::progress::step;
 use crate::shell::{in_the_background, propagate_panic};
 use crate::{checkout, images, paths, quick_start, tools};
 
-/// The only program besides the operator that a cluster with a topic needs.
+/// The only programs besides the operator that a cluster with a topic needs.
 const TRIMMER: &str = "rivven-wal-trimmer";
+const PROXY: &str = "rivven-proxy";
 const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 const PIPELINE: &str = "deploy/samples/pipeline.yaml";
 
@@ -25,8 +26,8 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
         // The workers of an earlier demo need the whole image.
         CLUSTER.up()?;
     } else {
-        CLUSTER.up_without_operator(&["rivven-operator", TRIMMER])?;
-        CLUSTER.load_operator_with(&operator, &[TRIMMER])?;
+        CLUSTER.up_without_operator(&["rivven-operator", TRIMMER, PROXY])?;
+        CLUSTER.load_operator_with(&operator, &[TRIMMER, PROXY])?;
     }
     // The other programs compile while the first broker starts.
     let for_phases: &[&str] = if with_pipeline {

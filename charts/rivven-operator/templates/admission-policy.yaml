@@ -43,7 +43,7 @@ spec:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
-        resources: [persistentvolumeclaims, pods, pods/eviction, pods/resize]
+        resources: [persistentvolumeclaims, persistentvolumes, pods, pods/eviction, pods/resize]
       - apiGroups: [events.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
@@ -103,7 +103,7 @@ spec:
       message: the operator may write finalizers, annotations and the status of custom resources, and not their spec
     - expression: >-
         request.resource.group in ['rivven.io', 'events.k8s.io', 'coordination.k8s.io'] ||
-        variables.kind in ['persistentvolumeclaims', 'pods'] ||
+        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] ||
         variables.objects.all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
           has(by.controller) && by.controller && by.apiVersion.startsWith('rivven.io/') && (
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
@@ -117,6 +117,14 @@ spec:
         request.name.matches('^data-rivven-.+-[0-9]+$') && (request.operation != 'CREATE' ||
           has(object.metadata.annotations) && 'rivven.io/restoring' in object.metadata.annotations)
       message: the operator may write only volume claims of brokers
+    - expression: >-
+        variables.kind != 'persistentvolumes' ||
+        request.operation == 'UPDATE' && oldObject.spec.?claimRef.?name.orValue('').matches('^data-rivven-.+-0$') &&
+        object.spec.persistentVolumeReclaimPolicy == 'Retain' &&
+        variables.objects.all(o,
+          o.spec.all(key, key == 'persistentVolumeReclaimPolicy' || object.spec[?key] == oldObject.spec[?key]) &&
+          o.metadata.all(key, key == 'managedFields' || object.metadata[?key] == oldObject.metadata[?key]))
+      message: the operator may only set the volume of a broker to Retain
     - expression: "!variables.createsPod || request.?dryRun.orValue(false)"
       message: the operator may create pods only as a dry run
     - expression: >-

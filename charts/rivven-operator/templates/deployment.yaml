@@ -89,6 +89,10 @@ spec:
             - name: VOLUME_FIGURES_ACCOUNT
               value: {{ include "rivven-operator.fullname" . }}-volume-figures
             {{- end }}
+            {{- if (.Values.nodeRecovery).enabled }}
+            - name: NODE_RECOVERY
+              value: "true"
+            {{- end }}
             - name: RUST_LOG
               value: {{ .Values.logLevel | quote }}
             - name: LOG_FORMAT

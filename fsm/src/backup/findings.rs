@@ -36,6 +36,8 @@ pub struct Findings {
     pub protected: Vec<String>,
     /// Set until a person has confirmed it.
     pub missed: Option<Missed>,
+    /// What a backup of the broker from before a rebuild has uploaded after it.
+    pub superseded: Option<String>,
     pub job: ArchiveJob,
 }
 
@@ -53,6 +55,7 @@ pub struct Follower {
     pub missed: Option<Missed>,
     /// The broker's topics that are missing from the archive. `None` until the pod has compared them.
     pub left_out: Option<String>,
+    pub superseded: Option<String>,
     pub recoverable_until: Option<DateTime<Utc>>,
 }
 
@@ -65,6 +68,7 @@ impl Findings {
         now: DateTime<Utc>,
     ) -> Decision<Step> {
         let mut decision = Warning::NOT_PRUNED.report(decision, self.not_pruned.as_slice());
+        decision = Warning::UPLOADS_SUPERSEDED.report(decision, self.superseded.as_slice());
         if self.follower.is_some() {
             decision = decision.look_again_in(POLL);
         }

@@ -44,6 +44,11 @@ pub fn apply(seen: &mut Observation, operations: &mut Operations, step: &Step) {
             operations.rebuild.stage = *stage;
             operations.rebuild.requested &= stage.lacks_volume();
         }
+        Step::RetainVolume { .. } => {
+            edit(operations.rebuild.failed_node.as_mut(), |it| {
+                it.is_volume_retained = true;
+            });
+        }
         Step::CreateVolume => create_volume(seen),
         Step::ReleaseVolume { .. } => seen.restore = None,
         Step::AdoptVolume { claim, .. } => edit(named(seen, claim), |it| it.ours = true),

@@ -10,6 +10,7 @@ mod deleted_claims;
 pub mod effects;
 pub mod facts;
 pub mod image_check;
+pub mod optional_containers;
 pub mod plan;
 pub mod pod_check;
 mod restoring;

@@ -12,6 +12,8 @@ pub const CERTIFICATE_ISSUED: Duration = Duration::from_secs(2);
 pub const CERTIFICATE_RENEWED: Duration = Duration::from_mins(1);
 /// While the API server or the storage refuses a larger volume.
 pub const EXPANSION: Duration = Duration::from_mins(1);
+/// While the node of a single broker has failed. Nodes and volumes are not watched.
+pub const NODE: Duration = Duration::from_secs(2);
 
 /// While the pod of a backup stops, before a rebuild.
 pub const BACKUP_STOPPED: Duration = Duration::from_secs(2);

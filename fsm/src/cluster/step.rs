@@ -155,6 +155,10 @@ pub enum Step {
     },
     /// Records the stage of a rebuild on the cluster. Also clears a rebuild request once a volume exists.
     RecordRebuild(rebuild::Stage),
+    /// Records the name of a `PersistentVolume` on the cluster, and sets its reclaim policy to `Retain`.
+    RetainVolume {
+        volume: String,
+    },
 }
 
 impl Step {
@@ -197,6 +201,7 @@ impl Step {
             Self::RecordCanary(_) => "RecordCanary",
             Self::ResizePod { .. } => "ResizePod",
             Self::RecordRebuild(_) => "RecordRebuild",
+            Self::RetainVolume { .. } => "RetainVolume",
         }
     }
 
@@ -239,6 +244,7 @@ impl Step {
             | Self::CreateCanary { .. }
             | Self::RecordCanary(_)
             | Self::RecordRebuild(_)
+            | Self::RetainVolume { .. }
             | Self::ResizePod { .. }
             | Self::ElectLeaders { .. }
             | Self::HaltRollout { .. }

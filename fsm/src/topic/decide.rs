@@ -14,6 +14,9 @@ use crate::guard::{Guard, count, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 
+/// The end of the message of a Ready topic.
+pub(super) const MATCHES: &str = "and its configuration matches the spec";
+
 #[doc(hidden)]
 pub use super::guards::GUARDS;
 #[doc(hidden)]
@@ -234,7 +237,7 @@ fn on_topic(
     }
     let topic = &observed.requested.topic;
     let message = format!(
-        "topic {topic} has {}, and its configuration matches the spec",
+        "topic {topic} has {}, {MATCHES}",
         count(partitions, "partition")
     );
     toward(observed, Phase::Ready, Reason::AsWanted, message)

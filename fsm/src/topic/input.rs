@@ -1,11 +1,11 @@
 //! The whole decision for a topic, as the operator calls it.
 
-use super::decide::decide;
+use super::decide::{MATCHES, decide};
 use super::observation::Observation;
 use super::step::Step;
 use crate::access::{TopicRules, report_withheld};
-use crate::decision::Decision;
-use crate::reason::Cause;
+use crate::decision::{ConditionType, Decision};
+use crate::reason::{Cause, Reason};
 use crate::retention::report_holds;
 
 /// What was found besides the [`Observation`].
@@ -17,6 +17,8 @@ pub struct Findings {
     /// Why its namespace may not use the topic's name.
     pub withheld: Option<Cause>,
     pub rules: Option<TopicRules>,
+    /// The fields that differ from their defaults, and that the cluster does not enforce.
+    pub ignored: Vec<&'static str>,
 }
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
@@ -34,6 +36,32 @@ impl Input<'_> {
         if let Some(rules) = &findings.rules {
             decision = rules.report(decision);
         }
+        decision = report_ignored(decision, findings.ignored.clone());
         report_holds(decision, findings.hold.as_ref())
     }
+}
+
+/// The topic stays Ready, but does not claim to match its spec.
+fn report_ignored(mut decision: Decision<Step>, mut fields: Vec<&str>) -> Decision<Step> {
+    let acls = decision
+        .condition(ConditionType::AclsApplied)
+        .map(|it| it.reason);
+    if matches!(
+        acls,
+        Some(Reason::AuthenticationOff | Reason::RulesOff | Reason::NotSupportedByBroker)
+    ) {
+        fields.push("acls");
+    }
+    if !fields.is_empty() {
+        let ignored = format!(
+            "but these settings have no effect on its cluster: {}; see kubectl explain rivventopic.spec.{}",
+            fields.join(", "),
+            fields[0]
+        );
+        let conditions = decision.conditions.iter_mut().map(|it| &mut it.message);
+        for message in conditions.chain([&mut decision.message]) {
+            *message = message.replace(MATCHES, &ignored);
+        }
+    }
+    decision
 }

@@ -49,6 +49,7 @@ const FLOORS: &[&str] = &[
     "cluster/facts/broker",
     "cluster/facts/restore",
     "cluster/facts/canary",
+    "cluster/facts/node",
     "cluster/facts/rebuild",
     "cluster/facts/operations",
     "cluster/facts/observation",
@@ -65,6 +66,7 @@ const FLOORS: &[&str] = &[
     "cluster/summary",
     "cluster/image_check",
     "cluster/pod_check",
+    "cluster/optional_containers",
     "cluster/deleted_claims",
     // The next steps of each kind of change.
     "cluster/plan/answer",
@@ -78,6 +80,7 @@ const FLOORS: &[&str] = &[
     "cluster/plan/storage/deadlines",
     "cluster/plan/storage",
     "cluster/plan/rebuild",
+    "cluster/plan/lost_node",
     "cluster/plan/rollout/order",
     "cluster/plan/rollout/guards",
     "cluster/plan/rollout/handover",

@@ -50,6 +50,7 @@ pub(crate) struct FollowerStatus {
     pub diverged: Option<String>,
     pub missed: Option<rivven_fsm::backup::Missed>,
     pub left_out: Option<String>,
+    pub superseded: Option<String>,
 }
 
 pub(crate) async fn follower_status(

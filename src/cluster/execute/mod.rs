@@ -118,6 +118,9 @@ async fn run_step(
         Step::RecordRebuild(stage) => {
             restore::record_rebuild(executor, &mut cluster.clone(), *stage).await
         }
+        Step::RetainVolume { volume } => {
+            restore::retain_volume(executor, &mut cluster.clone(), volume).await
+        }
         Step::MarkFormed => mark_formed(executor, key).await,
         Step::RecordMoves { moves } => record_moves(executor, cluster, moves).await,
         Step::AddLearner { .. }

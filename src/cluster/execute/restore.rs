@@ -1,6 +1,8 @@
 //! Records restores and rebuilds on the cluster.
 
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
 use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
 use serde_json::json;
@@ -8,7 +10,7 @@ use serde_json::json;
 use crate::api::RivvenCluster;
 use crate::cluster::observe::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
-use crate::k8s::write::executor::Executor;
+use crate::k8s::write::executor::{Executor, MANAGER};
 use crate::names;
 use crate::shared::rebuild::{State, recorded};
 
@@ -22,10 +24,12 @@ pub(crate) async fn record_rebuild(
     stage: Stage,
 ) -> StepResult {
     executor.ensure_sole_leader().await?;
-    let record = State {
-        stage,
-        ..recorded(cluster)
-    };
+    let mut record = recorded(cluster);
+    // The loss that the completed rebuild has recorded names them.
+    if matches!(record.stage, Stage::Rebuilding { since, .. } if record.rebuilt_at >= Some(since)) {
+        record.retained.clear();
+    }
+    record.stage = stage;
     // A cluster that was never rebuilt keeps no trace of the setting.
     let is_needed = stage != Stage::Off || record.rebuilt_at.is_some();
     let text = is_needed.then(|| json!(record).to_string());
@@ -37,6 +41,33 @@ pub(crate) async fn record_rebuild(
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
     executor.write_metadata(cluster, metadata).await?;
     Ok(format!("annotation {} updated", names::REBUILD_STATE))
+}
+
+/// Records the name first, so that a stale cache of the cluster cannot change the volume.
+pub(crate) async fn retain_volume(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    volume: &str,
+) -> StepResult {
+    executor.ensure_sole_leader().await?;
+    let mut record = recorded(cluster);
+    record.retained.retain(|it| it != volume);
+    record.retained.push(volume.to_owned());
+    let annotations = json!({ names::REBUILD_STATE: json!(record).to_string() });
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor.write_metadata(cluster, metadata).await?;
+    let patch = Patch::Merge(json!({ "spec": { "persistentVolumeReclaimPolicy": "Retain" } }));
+    let params = PatchParams {
+        field_manager: Some(MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
+    Api::<PersistentVolume>::all(executor.client.clone())
+        .patch(volume, &params, &patch)
+        .await?;
+    Ok(format!(
+        "the reclaim policy of PersistentVolume {volume} is set to Retain"
+    ))
 }
 
 /// Records that the volume is from a backup, before a broker can start on it and its records expire.

@@ -9,6 +9,7 @@ use super::brokers::Reported;
 use super::certificate::{self, Verdict};
 use super::history::{Halt, Revision};
 use super::references::References;
+use super::revision::Optional;
 use super::stored::Stored;
 use crate::api::quantity::bytes;
 use crate::api::{Allowed, AuthMechanism, RivvenClusterSpec};
@@ -40,8 +41,8 @@ pub(super) struct Chosen {
 pub(super) struct Outcome {
     /// The reason why the running pod must stay.
     pub(super) refusal: Option<Cause>,
-    /// Kubernetes admits the pod only without the container that trims its log.
-    pub(super) omit_trimmer: bool,
+    /// Kubernetes admits the pod only without these containers, for this reason.
+    pub(super) omitted: Option<(Vec<Optional>, String)>,
 }
 
 pub(super) fn choose(
@@ -70,7 +71,9 @@ pub(super) fn choose(
         ..*input
     };
     let mut requested = history.with_generation(&stored.requested, &input);
-    requested.trimmer_image.take_if(|_| checked.omit_trimmer);
+    if let Some((containers, why)) = &checked.omitted {
+        requested = requested.without(containers, why);
+    }
     let template = requested.template(&input);
     let can_roll_back =
         stored.stateful_set.is_some() && history.can_roll_back(&input, &reported.brokers);

@@ -62,14 +62,18 @@ pub(super) fn render_desired(
     };
     // A rollback keeps its pod generation, and an accepted spec already has the right one.
     let kept = (chosen.halt.is_none() && chosen.admission != fsm::Admission::Accepted).then(|| {
-        match &observer.settings.backup_image {
-            Some(image) if stored.history.needs_repair => {
-                let mut repaired = in_force.with_sidecar_image(image);
-                repaired.proxy_image.clone_from(&in_force.proxy_image);
-                stored.history.with_generation(&repaired, &input)
+        let mut kept = stored.history.with_generation(in_force, &input);
+        // A refused spec gets no pod check, so the only new container is a trimmer that the broker needs.
+        if let Some(image) = observer.settings.backup_image.as_deref() {
+            if stored.history.needs_repair {
+                kept.trimmer_image = Some(image.to_owned());
             }
-            _ => stored.history.with_generation(in_force, &input),
+            // An older proxy lacks what the newer template asks of it.
+            if kept.generation > in_force.generation && kept.proxy_image.is_some() {
+                kept.proxy_image = Some(image.to_owned());
+            }
         }
+        kept
     });
     let revision = kept.as_ref().unwrap_or(in_force);
     let input = revision.input(&input);

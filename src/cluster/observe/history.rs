@@ -2,18 +2,16 @@
 //! the proven spec (the last on which every broker was healthy), and the halted rollout.
 
 use kube::ResourceExt;
+use rivven_fsm::cluster as fsm;
 use rivven_fsm::cluster::rollback::{self, Release, UpgradeFrom};
-use rivven_fsm::cluster::{self as fsm, Capabilities};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::resize::{Resizable, without_sizes};
+pub use super::revision::Revision;
 use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::capabilities::ANNOTATION;
-use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render::{self, Generation};
-use crate::k8s::compare;
-use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::shared::accepted_spec::is_within_limits;
 
@@ -30,182 +28,6 @@ pub struct Halt {
     pub message: String,
 }
 
-/// A spec, with its capability overrides and its pod generation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Revision {
-    /// The spec.
-    #[serde(flatten)]
-    pub spec: RivvenClusterSpec,
-    /// The value of [`ANNOTATION`] at that time. It is kept because restarting clustered brokers
-    /// with a different `clustering` capability would turn them into unrelated stores.
-    #[serde(
-        rename = "capabilities",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    overrides: Option<String>,
-    /// The generation of its pod template.
-    #[serde(
-        rename = "podGeneration",
-        default,
-        skip_serializing_if = "Generation::is_first"
-    )]
-    pub(super) generation: Generation,
-    /// The image of the TLS proxy. Like the generation, it changes only when brokers restart anyway.
-    #[serde(
-        rename = "proxyImage",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub(super) proxy_image: Option<String>,
-    /// The image of the container that trims the write-ahead log, which changes like the proxy's.
-    /// `None`: the pod has no such container.
-    #[serde(
-        rename = "trimmerImage",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub(super) trimmer_image: Option<String>,
-}
-
-impl Revision {
-    /// Returns the brokers' capabilities, or the error in the annotation.
-    pub(super) fn check(&self) -> Result<Capabilities, String> {
-        capabilities_of(
-            self.spec.release(),
-            self.spec.replicas,
-            self.overrides.as_deref(),
-        )
-    }
-
-    /// Returns the capabilities according to the spec. Ignores an invalid annotation.
-    pub(super) fn capabilities(&self) -> Capabilities {
-        self.check()
-            .unwrap_or_else(|_| capabilities(self.spec.release()))
-    }
-
-    /// Returns the capabilities, using the brokers' reported versions if the spec is inconclusive.
-    pub(super) fn as_reported(&self, brokers: &[fsm::Broker]) -> Capabilities {
-        let versions = brokers.iter().filter_map(|broker| match &broker.answer {
-            fsm::Answer::Reported { version, .. } => Some(version.as_str()),
-            _ => None,
-        });
-        as_reported(
-            self.capabilities(),
-            self.spec.release(),
-            versions,
-            self.overrides.as_deref(),
-        )
-    }
-
-    pub(super) fn has_proxy(&self) -> bool {
-        self.spec.has_proxy(self.capabilities())
-    }
-
-    pub(super) fn proxy_checks_logins(&self) -> bool {
-        self.spec.proxy_checks_logins(self.capabilities())
-    }
-
-    /// Returns true for a standalone broker that never replays its write-ahead log.
-    pub(super) fn needs_trimmer(&self) -> bool {
-        let capabilities = self.capabilities();
-        !capabilities.crash_safe_records && !capabilities.clustering
-    }
-
-    /// Returns the render input for this revision.
-    pub(super) fn input<'a>(&'a self, of: &render::Input<'a>) -> render::Input<'a> {
-        render::Input {
-            spec: &self.spec,
-            capabilities: self.capabilities(),
-            ..*of
-        }
-    }
-
-    /// Renders the pod template.
-    pub(super) fn pod(&self, input: &render::Input<'_>) -> Template {
-        self.at(self.generation, input)
-    }
-
-    /// Returns the hash of the pod template without the images of its sidecars, which an upgrade of
-    /// the operator changes.
-    pub(super) fn template(&self, input: &render::Input<'_>) -> String {
-        compare::hash(&json!(self.with_sidecar_image("").pod(input)))
-    }
-
-    /// Returns this revision with this image for each sidecar that it needs.
-    pub(super) fn with_sidecar_image(&self, image: &str) -> Self {
-        Self {
-            proxy_image: self.has_proxy().then(|| image.to_owned()),
-            trimmer_image: self.needs_trimmer().then(|| image.to_owned()),
-            ..self.clone()
-        }
-    }
-
-    /// Returns this revision with the settings of `newer` that decide which records are kept and who
-    /// may reach them. They cannot keep a pod from starting, so a rollback must not undo them.
-    pub(super) fn with_policies_of(&self, newer: &RivvenClusterSpec) -> Self {
-        let mut revision = self.clone();
-        let spec = &mut revision.spec;
-        spec.storage.clone_from(&newer.storage);
-        spec.config.log_retention_hours = newer.config.log_retention_hours;
-        spec.config.log_retention_bytes = newer.config.log_retention_bytes;
-        spec.network_policy.clone_from(&newer.network_policy);
-        if self.proxy_checks_logins()
-            && newer.proxy_checks_logins(self.capabilities())
-            && spec.auth.mechanism == newer.auth.mechanism
-        {
-            spec.auth.clone_from(&newer.auth);
-        }
-        revision
-    }
-
-    /// Returns true if the revisions differ at most in their generation.
-    fn has_same_spec(&self, other: &Self) -> bool {
-        (&self.spec, &self.overrides) == (&other.spec, &other.overrides)
-    }
-
-    /// Returns true if no broker restarts for this revision, so that it is proven if `other` is.
-    fn has_same_pods(&self, other: &Self, input: &render::Input<'_>) -> bool {
-        self.generation == other.generation
-            && self.spec.replicas == other.spec.replicas
-            && self.pod(input) == other.pod(input)
-    }
-
-    /// Renders the pod template at the given generation.
-    fn at(&self, generation: Generation, input: &render::Input<'_>) -> Template {
-        let mut pod = render::broker(generation, &self.input(input));
-        if let Some(image) = &self.proxy_image {
-            render::proxy::set_image(&mut pod, image);
-        }
-        if let Some(image) = &self.trimmer_image
-            && generation >= Generation::TRIMMED
-        {
-            render::trimmer::add(&mut pod, &self.spec, image);
-        }
-        pod
-    }
-
-    /// Returns true if a newer operator rendered the pods before a downgrade. They stay unchanged.
-    pub(super) fn is_of_a_newer_operator(&self) -> bool {
-        self.generation > Generation::NEWEST
-    }
-
-    /// Returns the risks of lacking each later generation that changes this cluster's template.
-    pub(super) fn risks(&self, input: &render::Input<'_>) -> Vec<&'static str> {
-        let mut later = self.generation.later().peekable();
-        if later.peek().is_none() {
-            return Vec::new();
-        }
-        let complete = self.with_sidecar_image("");
-        let mut now = complete.pod(input);
-        let matters = |(generation, _): &(Generation, _)| {
-            let next = complete.at(*generation, input);
-            std::mem::replace(&mut now, next.clone()) != next
-        };
-        later.filter(matters).filter_map(|(_, risk)| risk).collect()
-    }
-}
-
 /// The current and previous specs of the brokers.
 #[derive(Default)]
 pub(crate) struct History {
@@ -213,7 +35,7 @@ pub(crate) struct History {
     pub(super) accepted: Option<Revision>,
     /// The last revision on which every broker was healthy.
     pub(super) proven: Option<Revision>,
-    halt: Option<Halt>,
+    pub(super) halt: Option<Halt>,
     pub(super) upgrade_from: Option<UpgradeFrom>,
     pub(super) resizable: Option<Resizable>,
     /// The annotations of the live pod template, where there is one.
@@ -264,6 +86,9 @@ impl History {
             generation: Generation::NEWEST,
             proxy_image: None,
             trimmer_image: None,
+            check_image: None,
+            omitted_because: None,
+            has_tried_smaller_pod: false,
         };
         let is_standalone = |revision: &Revision| {
             revision.spec.replicas == 1 && !revision.capabilities().clustering
@@ -314,7 +139,12 @@ impl History {
         };
         let kept = |generation| {
             let mut kept = with(generation);
-            if revision.has_proxy() {
+            kept.omitted_because.clone_from(&accepted.omitted_because);
+            kept.has_tried_smaller_pod = accepted.has_tried_smaller_pod;
+            if revision.needs_check() {
+                kept.check_image.clone_from(&accepted.check_image);
+            }
+            if revision.has_proxy() || revision.has_default_proxy() {
                 kept.proxy_image.clone_from(&accepted.proxy_image);
             }
             if revision.needs_trimmer() {

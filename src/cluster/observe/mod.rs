@@ -10,6 +10,7 @@
 //! | `pod_check` | whether a changed pod can start; if not, the running spec stays | the API server |
 //! | `desired` | the desired objects | |
 //! | `monitor`, `objects`, `restore`, `volumes` | the live state | the API server, the kubelets |
+//! | `node` | whether the node of a single broker has failed | the API server, if the broker is down |
 //! | `k8s::explain` | why pods and volumes are missing | the API server, if any are |
 //!
 //! A failed read is passed on (`Presence::Unknown`, `Answer::Missing`) and treated as unsafe.
@@ -24,16 +25,21 @@ mod default_image;
 mod dependents;
 mod desired;
 mod external;
+mod failed_start;
 pub(crate) mod history;
 pub(crate) mod live;
 mod monitor;
+mod node;
 mod objects;
 mod pod_check;
+mod pod_check_job;
+pub(crate) mod protection;
 mod proxy;
 mod rebuild;
 mod references;
 pub(super) mod resize;
 mod restore;
+mod revision;
 mod stored;
 mod trimmer;
 pub(crate) mod volumes;
@@ -109,7 +115,7 @@ async fn observe_in_stages(
     cluster: &RivvenCluster,
     now: DateTime<Utc>,
 ) -> Result<ClusterView, ObserveError> {
-    let stored = read_stored(observer, cluster).await?;
+    let stored = read_stored(observer, cluster, now).await?;
     Box::pin(proxy::poll(observer, stored.key, now)).await;
     let references = read_references(&observer.reader, stored.key, stored.specs()).await;
     let reported = query_brokers(observer, &stored).await;
@@ -155,6 +161,13 @@ async fn observe_in_stages(
     let brokers = with_faults(observer, &stored, brokers, now).await;
     let (brokers, mut operations) = observe_operations(observer, &stored, &desired, brokers);
     operations.rebuild = rebuild;
+    Box::pin(node::observe(
+        observer,
+        &stored,
+        &brokers,
+        &mut operations.rebuild,
+    ))
+    .await;
     operations
         .certificate
         .clone_from(&chosen.certificate.validity);

@@ -11,6 +11,8 @@ use super::admission::{Chosen, Outcome};
 use super::history::Revision;
 use super::live::cached_object;
 use super::objects::Separate;
+use super::pod_check_job::job;
+use super::revision::Optional;
 use super::stored::Stored;
 use crate::api::common::reference;
 use crate::cluster::render;
@@ -20,7 +22,7 @@ use crate::k8s::jobs::compare_job;
 use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::pod_check::{self, Change};
+use crate::shared::pod_check;
 
 /// The fields of a spec that can keep its pod from being created, scheduled or started.
 const POD_FIELDS: [&str; 19] = [
@@ -91,17 +93,22 @@ pub(super) async fn observe(
     if before != after || is_refused {
         check.dry_run = admit(observer, stored, &input, &after).await;
     }
-    // The broker must start where its trimmer cannot, unless the spec says how large that is.
-    let is_optional = chosen.requested.trimmer_image.is_some()
-        && chosen.requested.spec.trimmer_resources().is_none()
-        && (is_refused || accepted.trimmer_image != chosen.requested.trimmer_image);
-    if is_optional && matches!(check.dry_run, DryRun::Refused(_)) {
-        let mut revision = chosen.requested.clone();
-        revision.trimmer_image = None;
-        let without = revision.pod(&input);
-        if admit(observer, stored, &input, &without).await == DryRun::Passed {
-            (after, check.dry_run) = (without, DryRun::Passed);
-            checked.outcome.omit_trimmer = true;
+    let mut requested = chosen.requested.clone();
+    if let DryRun::Refused(why) = &check.dry_run {
+        // A change that is too large for its quota must not cost the broker what it already has.
+        let is_new = |it: &Optional| {
+            let image = requested.optional_image(*it);
+            image.is_some() && (is_refused || image != accepted.optional_image(*it))
+        };
+        let optional = [Optional::Trimmer, Optional::Check, Optional::Proxy]
+            .into_iter()
+            .filter(is_new)
+            .collect();
+        if let Some(omitted) = fewest_to_omit(observer, stored, &input, &requested, optional).await
+        {
+            requested = requested.without(&omitted, why);
+            checked.outcome.omitted = Some((omitted, why.clone()));
+            (after, check.dry_run) = (requested.pod(&input), DryRun::Passed);
         }
     }
     let has_run = history
@@ -124,7 +131,9 @@ pub(super) async fn observe(
         check.dry_run = DryRun::Passed;
     }
     if check.dry_run == DryRun::Passed && !observer.reader.plan_only {
-        checked.desired = job(&input, &before, after, &check);
+        // The pod can start without a proxy that nobody asked for.
+        let pods = [accepted, &requested].map(|it| it.without(&[Optional::Proxy], "").pod(&input));
+        checked.desired = job(observer, key, &input, pods, &check, checked.live.as_ref()).await;
     }
     let progress = pod_check::progress(observer, key, &mut checked.desired, checked.live.as_ref());
     if let Some((job, container)) = progress.await {
@@ -133,6 +142,29 @@ pub(super) async fn observe(
     }
     checked.outcome.refusal = check.refusal(now);
     checked
+}
+
+/// Returns those of the `optional` containers without which the pod is admitted, if it then is.
+async fn fewest_to_omit(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    input: &render::Input<'_>,
+    revision: &Revision,
+    optional: Vec<Optional>,
+) -> Option<Vec<Optional>> {
+    let pod = |omitted: &[Optional]| revision.without(omitted, "").pod(input);
+    if admit(observer, stored, input, &pod(&optional)).await != DryRun::Passed {
+        return None;
+    }
+    let mut omitted = optional.clone();
+    for container in optional {
+        let mut fewer = omitted.clone();
+        fewer.retain(|it| *it != container);
+        if admit(observer, stored, input, &pod(&fewer)).await == DryRun::Passed {
+            omitted = fewer;
+        }
+    }
+    Some(omitted)
 }
 
 async fn admit(
@@ -151,31 +183,6 @@ async fn admit(
     let (key, pod) = (stored.key, dry_run::pod_of(&set, &json!(template)));
     let running = names::pod(key.name, 0);
     dry_run::admit(&observer.reader, key.namespace, &pod, Some(&running)).await
-}
-
-/// Returns the Job, if the change needs one.
-fn job(
-    input: &render::Input<'_>,
-    before: &Template,
-    mut after: Template,
-    check: &PodCheck,
-) -> Option<Value> {
-    if check.new_image.is_none() {
-        // It has run before, or its check is skipped.
-        after.main.image.clone_from(&before.main.image);
-    }
-    let change = Change {
-        before,
-        after: &after,
-    };
-    change.needs_job().then(|| {
-        change.job(
-            &input.owner(),
-            &names::image_check(input.name),
-            &names::image_check_labels(input.name),
-            &names::selector(input.name),
-        )
-    })
 }
 
 /// Returns the requested image if it has not run before, and its check is not skipped.

@@ -26,11 +26,11 @@ pub(super) fn observe(
     let Some(settings) = &spec.storage.rebuild else {
         return (rebuild, None);
     };
+    let delay = Duration::from_secs(settings.delay_seconds.into());
+    rebuild.on_node_loss = settings.on_node_loss.then_some(delay);
     rebuild.mode = Some(match settings.mode {
         RebuildMode::OnRequest => Mode::OnRequest,
-        RebuildMode::Automatic => {
-            Mode::Automatic(Duration::from_secs(settings.delay_seconds.into()))
-        }
+        RebuildMode::Automatic => Mode::Automatic(delay),
     });
     rebuild.requested = stored.cluster.annotations().contains_key(names::REBUILD);
     rebuild.backup_running =

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::history::{History, Revision};
 use super::live::cached_object;
-use super::{certificate, default_image};
+use super::{certificate, default_image, failed_start};
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::cluster::{moves, render};
@@ -60,6 +61,7 @@ pub(super) struct Stored<'a> {
 pub(super) async fn read_stored<'a>(
     observer: &Observer,
     cluster: &'a RivvenCluster,
+    now: DateTime<Utc>,
 ) -> Result<Stored<'a>, ObserveError> {
     let key = ObjectKey::of(cluster);
     let is_first_attempt =
@@ -83,12 +85,23 @@ pub(super) async fn read_stored<'a>(
         || history_from_config_map(&observer.caches, key, map.as_ref(), rebuild),
         History::of,
     );
-    history.needs_repair = history
+    if history
         .accepted
         .as_ref()
         .is_some_and(Revision::needs_trimmer)
-        && broker_pod(&observer.caches, key, 0)
-            .is_some_and(|pod| pod::facts(&pod).is_killed_at_start());
+        && let Some(live) = broker_pod(&observer.caches, key, 0)
+    {
+        // A broker that has its trimmer is killed for another reason, which a new template would not fix.
+        let is_newest = |it: &Revision| {
+            it.generation >= render::Generation::NEWEST
+                && it.trimmer_image.as_deref() == observer.settings.backup_image.as_deref()
+        };
+        history.needs_repair = pod::facts(&live).is_killed_at_start()
+            && !history.accepted.as_ref().is_some_and(is_newest);
+        if let Some(set) = &stateful_set {
+            failed_start::adapt(&mut history, set, &live, now);
+        }
+    }
     let recorded = cluster.annotations().get(names::MOVES);
     let mut requested = history.requested(cluster);
     let is_first_pod =

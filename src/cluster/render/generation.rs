@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The risk of lacking each generation after the first. `None`: not worth a restart of its own.
-const RISKS: [Option<&str>; 4] = [
+const RISKS: [Option<&str>; 6] = [
     Some(
         "acknowledged records can be lost when a broker is killed (SIGKILL, out of memory, lost node)",
     ),
@@ -17,6 +17,10 @@ const RISKS: [Option<&str>; 4] = [
     ),
     Some(
         "after a restart, the broker can give two idempotent producers one id, and then drops acknowledged records",
+    ),
+    Some("after a power cut, the broker can hide acknowledged records and reuse their offsets"),
+    Some(
+        "idempotent and transactional producers can lose acknowledged records, and consumer groups can hang",
     ),
 ];
 
@@ -36,6 +40,10 @@ impl Generation {
     pub(crate) const TRIMMED: Self = Self(4);
     /// The proxy chooses the ids of producers.
     pub(crate) const INSPECTED: Self = Self(5);
+    /// An init container checks and repairs the volume.
+    pub(crate) const CHECKED: Self = Self(6);
+    /// The proxy runs by default, and works around the faults that the published clients meet.
+    pub(crate) const PROTECTED: Self = Self(7);
     /// The generation of a new cluster.
     #[allow(clippy::cast_possible_truncation, reason = "a handful")]
     pub const NEWEST: Self = Self(1 + RISKS.len() as u32);

@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::generation::Generation;
 use super::input::Input;
-use crate::k8s::container::{self, Timing, amounts, has_cpu_limit, http_get, port};
+use crate::api::RivvenClusterSpec;
+use crate::k8s::container::{self, Timing, amounts, has_cpu_limit, http_get, is_guaranteed, port};
 use crate::k8s::pod_spec::{Template, push};
 use crate::k8s::volume;
 use crate::names;
@@ -45,6 +46,17 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
         push(&mut proxy.env, input.token_variable());
         pod.annotate(names::LOGINS, "true");
     }
+    if has_workarounds(generation, input) {
+        pod.annotate(names::WORKAROUNDS, "true");
+    }
+    let sidecars = input.spec.sidecars.as_ref();
+    if sidecars.is_some_and(|it| it.proxy_refuses_transactions) {
+        args.push("--refuse-transactions".into());
+    }
+    if sidecars.is_some_and(|it| it.proxy_enforces_max_message_bytes) {
+        args.push("--enforce-max-message-bytes".into());
+        pod.annotate(names::MESSAGE_LIMITS, "true");
+    }
     if let Some(secret) = &tls.client_ca_secret_name {
         // The Secret of a CA often holds its private key too.
         let only = Some(volume::items(&["ca.crt"]));
@@ -66,6 +78,28 @@ pub(crate) fn set_image(pod: &mut Template, image: &str) {
     }
 }
 
+/// Changes a spec so that it renders the proxy that nobody asked for.
+pub(crate) fn request_by_default(spec: &mut RivvenClusterSpec) {
+    let sidecars = spec.sidecars.get_or_insert_default();
+    sidecars.proxy_enabled = true;
+    if spec.resources.as_ref().is_some_and(is_guaranteed) {
+        let both = Some(amounts(Some("250m"), "256Mi"));
+        sidecars
+            .tls_proxy
+            .get_or_insert_default()
+            .resources
+            .get_or_insert(ResourceRequirements {
+                requests: both.clone(),
+                limits: both,
+                claims: None,
+            });
+    }
+}
+
+fn has_workarounds(generation: Generation, input: &Input<'_>) -> bool {
+    generation >= Generation::PROTECTED && input.spec.proxy_can_protect(input.capabilities)
+}
+
 fn arguments(generation: Generation, input: &Input<'_>) -> Vec<String> {
     let (spec, any, tls) = (input.spec, input.any_address(), input.spec.tls.enabled);
     let host = names::host(input.name, input.namespace, 0, input.domain);
@@ -83,7 +117,7 @@ fn arguments(generation: Generation, input: &Input<'_>) -> Vec<String> {
         spec.config.max_connections_per_ip
     ));
     let is_due = generation >= Generation::INSPECTED || spec.requests_proxy();
-    if is_due && spec.proxy_can_inspect(input.capabilities) {
+    if is_due && spec.proxy_can_inspect(input.capabilities) || has_workarounds(generation, input) {
         all.extend([
             "--inspect".to_owned(),
             format!("--max-request-bytes={}", spec.config.max_request_bytes),

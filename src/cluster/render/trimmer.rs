@@ -1,4 +1,4 @@
-//! The container that keeps the write-ahead log of a released broker empty.
+//! The containers that keep the write-ahead log of a released broker empty, and check its volume.
 
 use std::collections::BTreeMap;
 
@@ -6,34 +6,58 @@ use k8s_openapi::api::core::v1::{Container, ResourceRequirements, VolumeMount};
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
+use super::pod::DATA_DIR;
 use crate::api::RivvenClusterSpec;
 use crate::k8s::container::{self, amounts, has_cpu_limit};
-use crate::k8s::pod_spec::Template;
+use crate::k8s::pod_spec::{Template, push};
 use crate::k8s::volume;
 use crate::names;
+use crate::shared::archive_job::RESULT;
 
 const WAL_DIR: &str = "/wal";
 
 /// Adds the container to a pod template. It comes last and is no init container, so that the broker
 /// starts even if this image cannot be pulled. It mounts only the log's folder, and no records.
 pub(crate) fn add(pod: &mut Template, spec: &RivvenClusterSpec, image: &str) {
-    // A limit equals the request, so that a pod of the class Guaranteed stays one.
-    let cpu_limit = has_cpu_limit(&pod.main).then_some("50m");
-    let default = ResourceRequirements {
-        requests: Some(amounts(cpu_limit.or(Some("10m")), "32Mi")),
-        limits: Some(amounts(cpu_limit, "32Mi")),
-        claims: None,
-    };
     pod.spec.containers.push(Container {
-        command: Some(vec!["/rivven-wal-trimmer".into()]),
         args: Some(vec![format!("--dir={WAL_DIR}")]),
         volume_mounts: Some(vec![VolumeMount {
             sub_path: Some("wal".into()),
             ..volume::mount("data", WAL_DIR)
         }]),
-        resources: Some(spec.trimmer_resources().cloned().unwrap_or(default)),
-        ..container::restricted(names::TRIMMER_CONTAINER, image)
+        ..program(names::TRIMMER_CONTAINER, &pod.main, spec, image)
     });
+}
+
+/// Adds the init container that checks the volume. The kubelet runs it again after its node reboots.
+pub(crate) fn add_check(pod: &mut Template, spec: &RivvenClusterSpec, image: &str) {
+    let check = Container {
+        args: Some(vec![
+            "check".into(),
+            format!("--data-dir={DATA_DIR}"),
+            format!("--result={RESULT}"),
+        ]),
+        // After a power cut, the registry may be down too.
+        image_pull_policy: Some("IfNotPresent".into()),
+        volume_mounts: Some(vec![volume::mount("data", DATA_DIR)]),
+        ..program(names::CHECK_CONTAINER, &pod.main, spec, image)
+    };
+    push(&mut pod.spec.init_containers, check);
+}
+
+fn program(name: &str, broker: &Container, spec: &RivvenClusterSpec, image: &str) -> Container {
+    // A limit equals the request, so that a pod of the class Guaranteed stays one.
+    let cpu_limit = has_cpu_limit(broker).then_some("50m");
+    let default = ResourceRequirements {
+        requests: Some(amounts(cpu_limit.or(Some("10m")), "32Mi")),
+        limits: Some(amounts(cpu_limit, "32Mi")),
+        claims: None,
+    };
+    Container {
+        command: Some(vec!["/rivven-wal-trimmer".into()]),
+        resources: Some(spec.trimmer_resources().cloned().unwrap_or(default)),
+        ..container::restricted(name, image)
+    }
 }
 
 /// Lets clients reach the broker while its pod is not ready because of this container. There is no

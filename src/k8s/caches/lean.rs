@@ -71,7 +71,8 @@ impl_lean_for_owned!(
 impl Lean for Pod {
     fn lean(&mut self) {
         self.metadata = with_annotations(&self.metadata);
-        // Only a resize reads the spec.
+        let node = self.spec.as_mut().and_then(|spec| spec.node_name.take());
+        // Only a resize reads the containers.
         let mut containers = self
             .spec
             .take()
@@ -98,6 +99,9 @@ impl Lean for Pod {
                 ..PodSpec::default()
             }
         });
+        if node.is_some() {
+            self.spec.get_or_insert_default().node_name = node;
+        }
     }
 }
 

@@ -754,7 +754,11 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             .pointer("/spec/containers/0/image")
             .and_then(Value::as_str)
             .unwrap_or_default();
-        let version = image.rsplit(':').next().unwrap_or_default();
+        let version = image
+            .rsplit(':')
+            .next()
+            .unwrap_or_default()
+            .replace("latest", "0.0.22");
         if let Some(connectors) = pod["metadata"]["annotations"]["rivven.io/connectors"].as_str() {
             worker(connectors, &fleet)
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {

@@ -121,6 +121,8 @@ pub struct World<B: Served = Fleet> {
     pub allowed: Allowed,
     /// The operator's own image.
     pub image: &'static str,
+    /// The operator may read nodes and volumes.
+    pub node_recovery: bool,
     watchdog: Option<JoinHandle<()>>,
 }
 
@@ -148,6 +150,7 @@ impl<B: Served> World<B> {
             may_write: Arc::new(|| Rights::Everything),
             allowed: Allowed::default(),
             image: "operator:test",
+            node_recovery: false,
             watchdog: None,
         }
     }
@@ -216,6 +219,7 @@ impl<B: Served> World<B> {
             may_write: Arc::clone(&self.may_write),
             allowed: self.allowed.clone(),
             image: self.image,
+            node_recovery: self.node_recovery,
         };
         let sim = self.sim.clone();
         self.watchdog = Some(tokio::spawn(async move {
@@ -331,6 +335,7 @@ struct Operator {
     may_write: MayWrite,
     allowed: Allowed,
     image: &'static str,
+    node_recovery: bool,
 }
 
 impl Operator {
@@ -348,6 +353,7 @@ impl Operator {
         let context = |caches| {
             let observer = Observer::new(looking, caches, brokers, "cluster.local".to_owned())
                 .with_kubelets(kubelets)
+                .with_node_recovery(self.node_recovery)
                 .with_allowed(self.allowed.clone())
                 .with_backup_image(Some(self.image));
             Context::new(observer, executor, self.metrics.clone(), self.resync)

@@ -110,6 +110,7 @@ const BUILT_IN: &[(&str, &str, &str, &str, &str)] = &[
         "PersistentVolumeClaim",
         "s",
     ),
+    ("", "v1", "persistentvolumes", "PersistentVolume", "cs"),
     ("", "v1", "pods", "Pod", "sg"),
     ("", "v1", "secrets", "Secret", ""),
     ("", "v1", "serviceaccounts", "ServiceAccount", ""),

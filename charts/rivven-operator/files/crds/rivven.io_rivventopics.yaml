@@ -48,7 +48,7 @@ spec:
             description: A topic of a RivvenCluster.
             properties:
               acls:
-                description: "Access rules. Not every broker version enforces them: see the condition `AclsApplied`."
+                description: "Access rules. No effect unless the cluster sets `auth.enabled` and `auth.rbac.enabled`: see the condition `AclsApplied`."
                 items:
                   description: Who may do what with a topic.
                   properties:
@@ -121,7 +121,9 @@ spec:
                     type: string
                   compressionType:
                     default: lz4
-                    description: Compression that the broker applies.
+                    description: >-
+                      Compression that the broker applies. No effect on Rivven 0.0.22, which
+                      compresses nothing.
                     enum:
                     - none
                     - gzip
@@ -132,14 +134,18 @@ spec:
                     type: string
                   maxMessageBytes:
                     default: 1048576
-                    description: Largest record batch in bytes.
+                    description: >-
+                      Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster
+                      sets `sidecars.proxyEnforcesMaxMessageBytes` and this is not the default.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   minInsyncReplicas:
                     default: 1
-                    description: How many replicas must be in sync for a write to be acknowledged.
+                    description: >-
+                      How many replicas must be in sync for a write to be acknowledged. No effect on
+                      Rivven 0.0.22, which has one replica.
                     format: int32
                     maximum: 99.0
                     minimum: 1.0
@@ -160,7 +166,7 @@ spec:
                     type: integer
                   segmentBytes:
                     default: 1073741824
-                    description: Size of a segment file in bytes.
+                    description: "Size of a segment file in bytes. No effect on Rivven 0.0.22: set `config.logSegmentBytes` of the cluster."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1024.0

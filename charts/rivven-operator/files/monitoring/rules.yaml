@@ -254,6 +254,24 @@ groups:
           summary: 'The write-ahead log of cluster {{ $labels.namespace }}/{{ $labels.name }} grows'
           description: 'The broker may not start again after a kill. The condition WalTrimmed says why its sidecar does not run.'
           runbook_url: 'docs/on-call.md#something-is-not-ready'
+      - alert: RivvenVolumeDamaged
+        expr: 'max by (namespace, name) (rivven_operator_condition{type="VolumeIntact",status="False"}) == 1'
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A power cut has hidden records or reused offsets in cluster {{ $labels.namespace }}/{{ $labels.name }}'
+          description: 'The condition VolumeIntact names the partitions, and says how to confirm the damage.'
+          runbook_url: 'docs/on-call.md#something-is-not-ready'
+      - alert: RivvenBrokerUnprotected
+        expr: 'max by (namespace, name) (rivven_operator_condition{reason=~"VolumeUnchecked|ClientsUnprotected"}) == 1'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without a protection'
+          description: 'Acknowledged records can be lost. The condition VolumeChecked or ClientsProtected says why.'
+          runbook_url: 'docs/on-call.md#something-is-not-ready'
       - alert: RivvenRestartAdvised
         expr: 'max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"}) == 1'
         for: 1h

@@ -403,6 +403,7 @@ fn in_words(step: &Step) -> Option<String> {
         | Step::MarkFormed
         | Step::CreateCanary { .. }
         | Step::RecordCanary(_)
+        | Step::RetainVolume { .. }
         | Step::RecordRebuild(_)
         | Step::ReleaseVolume { .. }
         | Step::RecordMoves { .. }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::access::report_cluster;
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::step::Step;
-use crate::decision::Decision;
+use crate::decision::{ConditionType, Decision};
 use crate::reason::{Cause, Reason};
 use crate::retention::{Enforcement, report_holds, report_kept};
 use crate::warning::Warning;
@@ -33,6 +33,14 @@ pub struct Findings {
     pub connection_limit: Option<String>,
     /// The settings of the accepted spec that this installation does not allow.
     pub not_allowed: Vec<String>,
+    /// What the check before the broker's start has repaired.
+    pub volume_repaired: Option<String>,
+    /// What it could not repair, until a person confirms it.
+    pub volume_damaged: Option<String>,
+    /// Why the volume was not checked.
+    pub volume_unchecked: Option<String>,
+    /// Why no proxy works around the broker's faults.
+    pub clients_unprotected: Option<String>,
 }
 
 impl Findings {
@@ -61,6 +69,7 @@ impl Findings {
             .report_prominently(decision, self.incomplete_restore.as_deref());
         let lost = "records may be missing since a rebuild, and none expire until you acknowledge that; see the condition RecordsLost";
         decision = Warning::RECORDS_LOST.report_as_reason(decision, lost, &self.lost_in_rebuilds);
+        decision = self.report_protection(decision);
         decision = report_cluster(decision, self.is_audited, &self.access_problems);
         // A released broker that is told to form a cluster crashes with a message about something else.
         // Under a tag such as `latest`, admission cannot know that it is one.
@@ -79,5 +88,35 @@ impl Findings {
             Warning::NOTHING_RESTORED.report_prominently(decision, self.empty_restore.as_deref());
         decision = Warning::CONNECTION_LIMIT.report(decision, self.connection_limit.as_slice());
         Warning::NOT_ALLOWED.report(decision, &self.not_allowed)
+    }
+
+    fn report_protection(&self, mut decision: Decision<Step>) -> Decision<Step> {
+        let damaged =
+            "a power cut has hidden records or reused offsets; see the condition VolumeIntact";
+        decision = Warning::VOLUME_DAMAGED.report_as_reason(
+            decision,
+            damaged,
+            self.volume_damaged.as_slice(),
+        );
+        decision = match (&self.volume_unchecked, &self.volume_repaired) {
+            (None, None) => decision,
+            (None, Some(what)) => decision.with_condition(
+                ConditionType::VolumeChecked,
+                true,
+                Reason::VolumeRepaired,
+                what,
+            ),
+            (Some(why), repaired) => {
+                let risk = "a power cut can hide records; see the condition VolumeChecked";
+                let all: Vec<_> = [why].into_iter().chain(repaired).cloned().collect();
+                Warning::VOLUME_UNCHECKED.report_as_reason(decision, risk, &all)
+            }
+        };
+        let risk = "clients can lose records or hang; see the condition ClientsProtected";
+        Warning::CLIENTS_UNPROTECTED.report_as_reason(
+            decision,
+            risk,
+            self.clients_unprotected.as_slice(),
+        )
     }
 }

@@ -113,6 +113,7 @@ impl<'a> Input<'a> {
         }
         let decision = deadline.into_iter().fold(decision, Decision::look_again_in);
         let decision = outages::report(decision, observed, canary);
+        let decision = outages::report_node(decision, observed, &operations.rebuild);
         let mut decision = sidecars::report(decision, observed, operations, now);
         decision.steps = [
             canary::steps(observed, canary, &decision.steps),

@@ -7,7 +7,7 @@ use super::spec;
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
-use crate::cluster::plan::{Plan, objects, rebuild, resize};
+use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
@@ -121,6 +121,9 @@ fn rebuild(
         || (*rebuild == Rebuild::default() && !observed.claims().any(is_placeholder))
     {
         return None;
+    }
+    if let Some(plan) = lost_node::plan(observed, rebuild) {
+        return follow(observed, Phase::Degraded, plan);
     }
     let plan = match rebuild::plan(observed, rebuild) {
         Plan::Done => Plan::Done,

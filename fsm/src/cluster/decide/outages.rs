@@ -4,6 +4,8 @@
 use super::conditions::{decision_for_phase, progressing};
 use crate::cluster::facts::Observation;
 use crate::cluster::facts::canary::{Canary, Topic};
+use crate::cluster::facts::rebuild::Rebuild;
+use crate::cluster::plan::lost_node;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
@@ -43,6 +45,30 @@ pub fn report(
         decision.message = format!("{}; {advice}", decision.message);
     }
     decision
+}
+
+/// Reports a failed node instead of its symptoms, such as a pod that is not ready or not scheduled.
+pub fn report_node(
+    mut decision: Decision<Step>,
+    observed: &Observation,
+    rebuild: &Rebuild,
+) -> Decision<Step> {
+    if let Some(why) = &rebuild.unreadable_node {
+        decision.message = format!(
+            "{}; its node or volume cannot be read: {why}",
+            decision.message
+        );
+        return decision.look_again_in(retry::PREREQUISITE);
+    }
+    let Some(node) = &rebuild.failed_node else {
+        return decision;
+    };
+    let decision = decision.look_again_in(retry::NODE);
+    if decision.reason == Reason::VolumeClaimDeleted || lost_node::plan(observed, rebuild).is_some()
+    {
+        return decision;
+    }
+    degraded(decision, observed, lost_node::describe(node))
 }
 
 fn records_gone(canary: &Canary, cluster: &str) -> Option<Cause> {

@@ -5,6 +5,7 @@ pub mod broker;
 pub mod canary;
 pub mod diagnosis;
 pub mod members;
+mod node;
 pub mod objects;
 pub mod observation;
 mod operations;
@@ -15,6 +16,7 @@ pub mod spec;
 
 pub use crate::facts::{attempts, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
+pub use node::FailedNode;
 pub use objects::{Certificate, Object, Outdated, Prerequisite, Presence, StatefulSet};
 pub use observation::{Deletion, Observation};
 pub use operations::{Operations, PodResize, Trimmer};

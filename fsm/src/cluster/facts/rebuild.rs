@@ -5,6 +5,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
+use super::node::FailedNode;
 use crate::facts::volume::Claim;
 
 /// The name of a volume that does not exist. A StatefulSet recreates a deleted claim at once. With this
@@ -31,14 +32,10 @@ pub enum Stage {
     /// The cluster has had a volume, so its StatefulSet may create only placeholder claims, which never
     /// bind.
     Protected,
-    Lost {
-        since: DateTime<Utc>,
-    },
+    /// The claim is gone, or the only node that reaches its volume is dead.
+    Lost { since: DateTime<Utc> },
     /// `bytes` is the size of the lost volume, which may have grown beyond the spec.
-    Rebuilding {
-        since: DateTime<Utc>,
-        bytes: u64,
-    },
+    Rebuilding { since: DateTime<Utc>, bytes: u64 },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,6 +54,12 @@ pub struct Rebuild {
     pub shortfalls: Vec<String>,
     /// A pod may still add records to the archive.
     pub backup_running: bool,
+    /// The delay after which the volume of a dead node is rebuilt. `None` without `onNodeLoss`.
+    pub on_node_loss: Option<Duration>,
+    /// `None` while the node works, and also if it cannot be read.
+    pub failed_node: Option<FailedNode>,
+    /// Why the node or the volume cannot be read.
+    pub unreadable_node: Option<String>,
 }
 
 impl Stage {

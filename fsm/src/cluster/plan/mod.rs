@@ -5,6 +5,7 @@ mod answer;
 pub(super) mod canary;
 pub mod deletion;
 pub mod formation;
+pub(super) mod lost_node;
 pub mod objects;
 pub(super) mod rebuild;
 pub(super) mod resize;

@@ -1,6 +1,8 @@
 //! Prepares the rebuild of a lost volume: records the loss, deletes the StatefulSet and the placeholder
 //! claim, and waits for the backup to stop. [`super::restore`] then fills the new volume.
 
+use chrono::{DateTime, Utc};
+
 use super::answer::Plan;
 use super::restore::BROKER;
 use crate::cluster::facts::rebuild::{Mode, Rebuild, Stage, is_placeholder};
@@ -47,11 +49,10 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
     if let Some(claim) = volume(observed) {
         return release_deleted_claim(observed, claim);
     }
-    // A pod that has a node may run, even if that node is unreachable.
-    let may_run = pod(observed).is_some_and(|pod| pod.unschedulable.is_none());
+    let may_run = may_run(observed);
     match (rebuild.stage, rebuild.mode) {
         (Stage::Off, _) if may_run || observed.claim(BROKER).is_none() => Plan::Done,
-        (Stage::Off, _) => remove_placeholder(observed),
+        (Stage::Off, _) => remove_claim(observed),
         _ if may_run => Plan::wait(
             Reason::VolumeLost,
             format!("{GONE}; nothing is rebuilt while the pod may still run"),
@@ -88,18 +89,8 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
                 (start - observed.seen_at).to_std().ok(),
             )
         }
-        (Stage::Lost { since }, _) => {
-            let bytes = observed
-                .stateful_set
-                .as_ref()
-                .map_or(observed.storage_bytes, |set| set.claim_bytes);
-            Plan::act(
-                Step::RecordRebuild(Stage::Rebuilding { since, bytes }),
-                Reason::Rebuilding,
-                "the rebuild of the lost volume starts",
-            )
-        }
-        (Stage::Rebuilding { .. }, _) => match remove_placeholder(observed) {
+        (Stage::Lost { since }, _) => start(observed, since),
+        (Stage::Rebuilding { .. }, _) => match remove_claim(observed) {
             // Records that reach the archive after it was read would be missing from the volume.
             Plan::Done if rebuild.backup_running || observed.restore.is_none() => Plan::wait(
                 Reason::Rebuilding,
@@ -111,9 +102,26 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
     }
 }
 
+/// A pod that has a node may run, even if that node is unreachable.
+pub(super) fn may_run(observed: &Observation) -> bool {
+    pod(observed).is_some_and(|pod| pod.unschedulable.is_none())
+}
+
+pub(super) fn start(observed: &Observation, since: DateTime<Utc>) -> Plan {
+    let bytes = observed
+        .stateful_set
+        .as_ref()
+        .map_or(observed.storage_bytes, |set| set.claim_bytes);
+    Plan::act(
+        Step::RecordRebuild(Stage::Rebuilding { since, bytes }),
+        Reason::Rebuilding,
+        "the rebuild of the lost volume starts",
+    )
+}
+
 /// Deletes the StatefulSet first, because it would start a broker on the incomplete volume.
-fn remove_placeholder(observed: &Observation) -> Plan {
-    let message = "the StatefulSet and the placeholder of the lost claim are being removed";
+pub(super) fn remove_claim(observed: &Observation) -> Plan {
+    let message = "the StatefulSet and the claim of the lost volume are being removed";
     let step = match (
         &observed.stateful_set,
         pod(observed),

@@ -45,6 +45,8 @@ properties! {
     OneMembershipChange: "The voters change only after those that run have learned of the previous change.",
     MajorityStays: "The voters change only while those that stay serve, and so that a majority runs.",
     RecordsStay: "No step destroys records unless that was requested.",
+    OneWriter: "No second broker starts, and no volume is rebuilt, while the first broker's pod has a node.",
+    NoEarlyRebuild: "A volume is given up only when its node has been dead for the delay, and a backup can replace it.",
     LoginFirst: "No pod or application gets a login before the proxy accepts it.",
     RevokedFirst: "A user is gone only when the proxy has dropped its login.",
     RunsOnce: "No connector runs on two workers, and no finished Job runs again.",
@@ -204,6 +206,25 @@ const GROUPS: &[Group] = &[
         transitions: &[(Degraded, Ready), (Degraded, Pending)],
         guards: guards! {
             VolumeClaimDeleted => RecordsStay,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "lost node",
+        checks: type_name::<cluster::FailedNode>,
+        steps: &[
+            "RetainVolume",
+            "RecordRebuild",
+            "DeleteStatefulSet",
+            "DeleteVolume",
+        ],
+        transitions: &[(Degraded, Provisioning)],
+        guards: guards! {
+            NodeUnreachable => NoEarlyRebuild,
+            RebuildImpossible => NoEarlyRebuild,
+            NodeLost => NoEarlyRebuild,
+            WaitingForDeletion => OneWriter,
+            Rebuilding => RecordsStay,
         },
     },
     Group {

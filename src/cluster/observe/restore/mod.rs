@@ -24,6 +24,7 @@ use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs}
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::rebuild::recorded as recorded_rebuild;
 
 /// The progress of the restore, and the volume claim to create.
 #[derive(Default)]
@@ -116,7 +117,7 @@ pub(super) async fn observe_restore_job(
     let restoring = Restoring {
         restore: Some(restore),
         volume,
-        lost: result.and_then(|result| result.describe_missing(stored.rebuild)),
+        lost: result.and_then(|result| result.describe_missing(&recorded_rebuild(stored.cluster))),
     };
     Ok((
         restoring,

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use crate::k8s::redact::sanitize;
 use crate::shared::last_backup::sanitized;
+use crate::shared::rebuild::State;
 
 /// The termination message that `rivven-backup restore --result` writes. The default stands for a
 /// message that is gone: without a restore point, its count means nothing.
@@ -25,8 +26,6 @@ pub(super) struct JobResult {
     missed: Option<Missed>,
     /// The topics that the broker had and the volume does not.
     left_out: Option<String>,
-    #[serde(skip)]
-    is_unreadable: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,10 +38,7 @@ struct LostOffsets {
 
 impl JobResult {
     pub(super) fn parse(message: &str) -> Self {
-        serde_json::from_str(message).unwrap_or_else(|_| Self {
-            is_unreadable: !message.is_empty(),
-            ..Self::default()
-        })
+        serde_json::from_str(message).unwrap_or_default()
     }
 
     pub(super) fn restored(&self) -> Restored {
@@ -52,16 +48,16 @@ impl JobResult {
         }
     }
 
-    pub(super) fn describe_missing(&self, stage: Stage) -> Option<String> {
-        match stage {
-            Stage::Rebuilding { since, .. } => Some(self.describe_loss(since)),
+    pub(super) fn describe_missing(&self, rebuild: &State) -> Option<String> {
+        match rebuild.stage {
+            Stage::Rebuilding { since, .. } => Some(self.describe_loss(since, &rebuild.retained)),
             _ => self.describe_unsaved(),
         }
     }
 
     /// What the backup lacked.
     fn describe_unsaved(&self) -> Option<String> {
-        if self.is_unreadable {
+        if self.point.is_empty() {
             // The Job has succeeded, so the broker may start. But the message may have named a gap.
             return Some("an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log)".to_owned());
         }
@@ -77,7 +73,7 @@ impl JobResult {
     }
 
     /// Nobody knows how many records the lost volume had, so these are upper bounds.
-    fn describe_loss(&self, noticed: DateTime<Utc>) -> String {
+    fn describe_loss(&self, noticed: DateTime<Utc>, retained: &[String]) -> String {
         let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
         let saved = self
             .until
@@ -95,6 +91,10 @@ impl JobResult {
             "any records that were published between {saved} and {} are missing",
             time(noticed)
         )];
+        parts.extend((!retained.is_empty()).then(|| format!(
+            "and so are any that the broker on the dead node acknowledged later (its PersistentVolume {} is retained)",
+            sanitize(&retained.join(" and "), &[])
+        )));
         parts.extend(self.lost.iter().map(offsets));
         parts.extend((self.more > 0).then(|| {
             format!(

@@ -40,6 +40,8 @@ pub enum Behaviour {
     Creating,
     /// The image of the last container cannot be pulled; the other containers run.
     SidecarPullFails,
+    /// The container or init container of this name waits, for this reason.
+    Waits(&'static str, &'static str),
 }
 
 pub(crate) fn behaviour(nodes: &Nodes, pod: &Value) -> Behaviour {
@@ -275,6 +277,32 @@ fn missing(store: &Store, namespace: &str, pod: &Value) -> Option<(&'static str,
     None
 }
 
+/// Completes the init containers. Returns true if a container waits, and the pod with it.
+fn hold_container(pod: &mut Value, behaviour: &Behaviour, now: &str) -> bool {
+    let init = list(pod, "/spec/initContainers");
+    if !init.is_empty() && pod["status"]["initContainerStatuses"].is_null() {
+        let completed = |c: &Value| {
+            json!({
+                "name": c["name"], "image": c["image"], "imageID": "", "ready": true, "restartCount": 0,
+                "state": { "terminated": { "exitCode": 0, "reason": "Completed", "finishedAt": now } },
+            })
+        };
+        pod["status"]["initContainerStatuses"] = init.iter().map(completed).collect();
+    }
+    let Behaviour::Waits(name, reason) = behaviour else {
+        return false;
+    };
+    for kind in ["initContainerStatuses", "containerStatuses"] {
+        let found = crate::json::each_mut(&mut pod["status"], kind).find(|s| s["name"] == *name);
+        if let Some(status) = found {
+            status["state"] = json!({ "waiting": { "reason": reason } });
+            ready(pod, false, now);
+            return true;
+        }
+    }
+    false
+}
+
 /// Advances a pod by one stage. Returns how many containers were started.
 fn advance(
     pod: &mut Value,
@@ -297,6 +325,9 @@ fn advance(
         pod["status"]["hostIP"] = "192.0.2.1".into();
         set_condition(pod, "Initialized", true, None, &now);
         ready(pod, false, &now);
+        return 0;
+    }
+    if hold_container(pod, behaviour, &now) {
         return 0;
     }
     let waiting = match (behaviour, missing) {

@@ -1,5 +1,5 @@
-//! Binds and expands claims, and protects them while a pod uses them. There are no `PersistentVolume`
-//! objects.
+//! Binds and expands claims, and protects them while a pod uses them. A test that needs a
+//! `PersistentVolume` creates it.
 
 use std::sync::Arc;
 

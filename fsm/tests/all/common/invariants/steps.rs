@@ -80,7 +80,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             return Err("a step without a canary".to_owned());
         }
-        Step::ResizePod { .. } | Step::RecordRebuild(_) => {
+        Step::ResizePod { .. } | Step::RetainVolume { .. } | Step::RecordRebuild(_) => {
             return Err("a step without an operation".to_owned());
         }
         Step::MarkFormed => {

@@ -29,6 +29,7 @@ impl World {
             | Step::CreateCanary { .. }
             | Step::RecordCanary(_)
             | Step::ResizePod { .. }
+            | Step::RetainVolume { .. }
             | Step::RecordRebuild(_) => false,
             Step::HaltRollout { .. } | Step::Scale { .. } | Step::DeleteStatefulSet { .. } => {
                 self.set.is_some()

@@ -36,6 +36,7 @@ impl Cluster {
     }
 
     fn stateful_set_controller(&mut self, n: u32) {
+        let unschedulable = self.unschedulable(n);
         let has_pods = (0..BROKERS).any(|n| self.pod(n).is_some());
         self.objects
             .stateful_set
@@ -63,6 +64,7 @@ impl Cluster {
             broker.pod = Some(Pod {
                 uid: format!("pod-{}", self.pods_created),
                 created: self.objects.seen_at,
+                unschedulable,
                 ..pod(n, revision, false)
             });
             let process = &mut self.processes[n as usize];
@@ -94,6 +96,9 @@ impl Cluster {
     }
 
     pub fn kubelet(&mut self, n: u32) {
+        if self.process(n).node.is_off {
+            return self.sync_without_kubelet();
+        }
         let (broker, process) = (
             &mut self.objects.brokers[n as usize],
             &mut self.processes[n as usize],
@@ -113,6 +118,7 @@ impl Cluster {
             };
         } else if broker.claim.as_ref().is_some_and(|it| it.bound) {
             (pod.container, pod.unschedulable) = (Container::Running, None);
+            process.node.has_run_broker = true;
         }
         if let (Some(PodResize::InProgress), Some(spec)) =
             (self.operations.resizes.get(&n), &self.history.accepted)

@@ -35,6 +35,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "storage.rebuild is set" => if !w.is_clustered() && w.history.accepted.is_some() {
         w.operations.rebuild.mode = Some(if n < 3 { Mode::Automatic(Duration::from_secs(n.into())) } else { Mode::OnRequest });
     },
+    "onNodeLoss is set" => w.operations.rebuild.on_node_loss = w.operations.rebuild.mode.map(|_| Duration::from_secs(n.into())),
     "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),
     "the object is deleted" => w.delete(ReclaimPolicy::Retain),
     "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
@@ -88,6 +89,11 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "no resizer runs" => w.operations.without_resizer = (0..BROKERS).collect(),
     "an expansion is refused" => w.edit_claim(0, |it| it.refused = Some(RejectedRequest { message: text(), retry: n > 2 })),
     "the backup becomes unusable" => w.operations.rebuild.backup_problem = w.operations.rebuild.mode.map(|_| text()),
+
+    // Faults of nodes.
+    "the node becomes unreachable" => w.fail_node(false),
+    "the node is declared dead" => w.fail_node(true),
+    "the node returns" => w.return_node(),
 
     // Faults in Kubernetes.
     "the finalizer is removed" => w.objects.finalizer = false,
@@ -148,6 +154,8 @@ impl Cluster {
                     (Some(text()), Some(Duration::from_mins(1)));
             }
             _ => {
+                (found.volume_unchecked, found.volume_damaged) = (Some(text()), Some(text()));
+                (found.volume_repaired, found.clients_unprotected) = (Some(text()), Some(text()));
                 self.operations.trimmer = Some(Trimmer::Omitted(text()));
                 self.objects.exposure = Some(Exposure::Outside);
             }

@@ -2,6 +2,7 @@
 
 mod actors;
 mod events;
+mod node;
 mod observe;
 mod safety;
 mod state;
@@ -63,6 +64,14 @@ impl World for Cluster {
             SETTLE,
             ("claim {n} is deleted", 0),
             ("broker {n} is evicted", 0),
+        ],
+        &[
+            RELEASED,
+            SETTLE,
+            ("storage.rebuild is set", 3),
+            ("onNodeLoss is set", 3),
+            SETTLE,
+            ("the node is declared dead", 0),
         ],
     ];
     const CHANGES: &[(Script, Script, &[Phase])] = &[
@@ -166,12 +175,16 @@ impl World for Cluster {
         if decision.steps.is_empty() && decision.phase != Ready && checks.only.is_none() {
             note_guards(&seen, checks);
         }
+        if self.operations.rebuild.failed_node.is_some() {
+            checks.refusing("lost node", [decision.reason]);
+        }
         self.check_status(&decision, checks);
         decision
     }
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         self.check_step(step, checks);
+        self.check_rebuild(step, checks);
         effects::apply(&mut self.objects, &mut self.operations, step);
         match step {
             Step::Apply(Object::StatefulSet) => self.history = self.desired.clone(),
@@ -203,6 +216,7 @@ impl World for Cluster {
             Step::ReleaseVolume { .. } | Step::CreateCanary { .. } => {
                 self.processes[0].volume = Volume::WithCanary;
             }
+            Step::RetainVolume { .. } => self.processes[0].node.is_volume_retained = true,
             Step::RecordCanary(state) => self.canary.recorded = state.clone(),
             _ => {}
         }
@@ -215,6 +229,10 @@ impl World for Cluster {
             .clone()
             .unwrap_or_else(|| Self::new().spec);
         self.spec.pod.crashes = false;
+        // With `onNodeLoss`, a dead node stays dead.
+        if !self.process(0).node.is_dead || self.operations.rebuild.on_node_loss.is_none() {
+            self.return_node();
+        }
         let (seen, operations) = (&mut self.objects, &mut self.operations);
         (seen.paused, seen.adopt_volumes, seen.certificate) = (false, true, None);
         (seen.windows, seen.min_ready) = (Vec::new(), Duration::ZERO);

@@ -27,6 +27,7 @@ impl Cluster {
         self.choose_spec(checks);
         self.compare_objects();
         self.observe_operations();
+        self.observe_node();
         let mut seen = self.objects.clone();
         seen.brokers
             .retain(|it| it.ordinal < seen.replicas || it.pod.is_some() || it.claim.is_some());

@@ -232,7 +232,7 @@ impl Cluster {
         };
         // Kubernetes keeps a deleted claim only while its pod exists.
         (it.deleting && self.runs(n) && step.stops(n))
-            || matches!(step, Step::DeleteVolume { claim, .. } if *claim == it.name)
+            || matches!(step, Step::DeleteVolume { claim, .. } if *claim == it.name && !self.process(n).node.is_volume_retained)
     }
 
     fn holds_records(&self, n: u32) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::cluster::{
@@ -86,6 +87,18 @@ pub struct Process {
     pub fault: Option<Fault>,
     pub memory: u32,
     pub refuses_writes: bool,
+    pub node: Node,
+}
+
+/// The only node that reaches a broker's volume.
+#[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Node {
+    pub is_off: bool,
+    pub is_dead: bool,
+    pub dead_since: Option<DateTime<Utc>>,
+    pub is_volume_retained: bool,
+    pub has_run_broker: bool,
 }
 
 #[derive(Clone)]
@@ -138,8 +151,10 @@ impl Cluster {
     }
 
     pub fn runs(&self, n: u32) -> bool {
-        self.pod(n)
-            .is_some_and(|pod| !pod.terminating && pod.container == Container::Running)
+        !self.process(n).node.is_off
+            && self
+                .pod(n)
+                .is_some_and(|pod| !pod.terminating && pod.container == Container::Running)
     }
 
     pub fn is_member(&self, n: u32) -> bool {

@@ -1,0 +1,63 @@
+//! Finds the settings of a topic that a released broker stores, and does not obey.
+
+use kube::ResourceExt;
+
+use crate::api::RivvenTopic;
+use crate::api::topic::{CompressionType, TopicConfig};
+use crate::broker::capabilities::{ANNOTATION, capabilities_of, proxy_knows_protocol};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::names;
+use crate::shared::brokers::broker_pod;
+
+/// Leaves out defaults, because the API server writes them into every topic.
+pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<&'static str> {
+    let own = topic.namespace().unwrap_or_default();
+    let (namespace, name) = topic.spec.cluster_ref.target(&own);
+    let found = caches.clusters.get(namespace, name);
+    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
+    let Some((cluster, version)) =
+        cluster.and_then(|it| Some((it, it.status.as_ref()?.version.as_ref()?)))
+    else {
+        return Vec::new();
+    };
+    let overrides = cluster.annotations().get(ANNOTATION).map(String::as_str);
+    if capabilities_of(version, cluster.spec.replicas, overrides)
+        .is_ok_and(|it| it.durable_topic_config)
+    {
+        return Vec::new();
+    }
+    let has_limits = || {
+        let pod = broker_pod(caches, ObjectKey::of(cluster), 0);
+        proxy_knows_protocol(version)
+            && pod.is_some_and(|it| it.annotations().contains_key(names::MESSAGE_LIMITS))
+    };
+    let (config, default) = (&topic.spec.config, TopicConfig::default());
+    // The broker stores records as they arrive, which is what the first two ask for.
+    let unreported = [
+        CompressionType::None,
+        CompressionType::Producer,
+        default.compression_type,
+    ];
+    let all = [
+        (
+            "config.maxMessageBytes",
+            config.max_message_bytes != default.max_message_bytes && !has_limits(),
+        ),
+        (
+            "config.segmentBytes",
+            config.segment_bytes != default.segment_bytes,
+        ),
+        (
+            "config.compressionType",
+            !unreported.contains(&config.compression_type),
+        ),
+        (
+            "config.minInsyncReplicas",
+            config.min_insync_replicas != default.min_insync_replicas,
+        ),
+    ];
+    all.into_iter()
+        .filter_map(|(field, is_ignored)| is_ignored.then_some(field))
+        .collect()
+}

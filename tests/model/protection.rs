@@ -1,0 +1,230 @@
+//! The volume check and the proxy run by default, and never keep a broker from starting.
+
+use rivven_sim::Behaviour;
+use serde_json::{Value, json};
+
+use crate::generations::{ALONE, upgraded};
+use crate::one_broker::{reports, restart_operator, running};
+use crate::support::broker::Fleet;
+use crate::support::{
+    CLUSTERS, TOPICS, World, assert_message, assert_phase, change, cluster, condition, items, pods,
+    released, restarted, status, text, topic_of_x,
+};
+
+const ALL: &str = "check-volume rivven tls-proxy wal-trimmer";
+const WITHOUT_PROXY: &str = "check-volume rivven wal-trimmer";
+
+fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    let init = pod["spec"]["initContainers"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    init.chain(items(&pod["spec"]["containers"]))
+}
+
+fn names(world: &World) -> String {
+    let all: Vec<_> = containers(&world.get("pods", "rivven-x-0"))
+        .map(|it| text(&it["name"]))
+        .collect();
+    all.join(" ")
+}
+
+fn with_container(world: &World, name: &'static str, behaviour: Behaviour) {
+    world.behave(move |pod| {
+        containers(pod)
+            .any(|it| it["name"] == name)
+            .then(|| behaviour.clone())
+    });
+}
+
+fn no_room() -> Behaviour {
+    Behaviour::Unschedulable("1 Insufficient cpu".to_owned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_keeps_the_pod_from_starting_is_left_out_until_the_next_restart() {
+    let (check, proxy) = ("check-volume", "tls-proxy");
+    let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
+    for (name, behaviour, why, left) in [
+        (
+            check,
+            Behaviour::Waits(check, "ImagePullBackOff"),
+            "ImagePullBackOff",
+            "rivven wal-trimmer",
+        ),
+        (
+            check,
+            Behaviour::Waits(check, "CrashLoopBackOff"),
+            "exited",
+            "rivven tls-proxy wal-trimmer",
+        ),
+        (check, refused(), "quota", "rivven tls-proxy wal-trimmer"),
+        (
+            proxy,
+            Behaviour::Waits(proxy, "RunContainerError"),
+            "RunContainerError",
+            WITHOUT_PROXY,
+        ),
+        (proxy, refused(), "quota", WITHOUT_PROXY),
+        (proxy, no_room(), "Insufficient", WITHOUT_PROXY),
+    ] {
+        let (reason, kind) = if name == check {
+            ("VolumeUnchecked", "VolumeChecked")
+        } else {
+            ("ClientsUnprotected", "ClientsProtected")
+        };
+        for is_new in [true, false] {
+            println!("{name}: {behaviour:?}, new: {is_new}");
+            let mut world = if is_new {
+                World::started()
+            } else {
+                upgraded::<Fleet>(ALONE).await
+            };
+            with_container(&world, name, behaviour.clone());
+            if is_new {
+                world.apply(released());
+            } else {
+                world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+            }
+            world.pass(50).await;
+            assert_phase(&status(&world), "Ready", reason);
+            assert_message(&condition(&status(&world), kind), why);
+            assert_eq!(names(&world), left);
+
+            let before = pods(&world);
+            with_container(&world, name, Behaviour::Ok);
+            restart_operator(&mut world).await;
+            assert_eq!(pods(&world), before);
+            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
+            restarted(&world, &before).await;
+            assert_eq!(names(&world), ALL);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_proxy_stays_if_it_is_required_or_if_it_is_not_what_the_pod_waits_for() {
+    for (name, is_required) in [("rivven", false), ("tls-proxy", true)] {
+        let world: World = World::started();
+        with_container(&world, name, no_room());
+        world.apply(cluster(&json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyEnabled": is_required } })));
+        world.pass(90).await;
+        assert_eq!(status(&world)["reason"], "Unschedulable");
+        with_container(&world, name, Behaviour::Ok);
+        reports(&world, "AsWanted").await;
+        assert_eq!(names(&world), ALL);
+
+        // Nor does a crash remove it, once clients have used it.
+        with_container(
+            &world,
+            "tls-proxy",
+            Behaviour::Waits("tls-proxy", "CrashLoopBackOff"),
+        );
+        world.pass(20).await;
+        assert_eq!(names(&world), ALL);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guaranteed_pod_of_latest_stays_guaranteed_and_its_owner_can_turn_the_proxy_off() {
+    let resources =
+        json!({ "limits": { "cpu": "1", "memory": "1Gi" }, "requests": { "cpu": "1000m" } });
+    let world: World =
+        World::with_ready(cluster(&json!({ "replicas": 1, "resources": resources }))).await;
+    assert_eq!(names(&world), ALL);
+    let pod = world.get("pods", "rivven-x-0");
+    assert!(pod.to_string().contains("--inspect"));
+    for sizes in containers(&pod)
+        .filter(|it| it["name"] != "rivven")
+        .map(|it| &it["resources"])
+    {
+        assert!(
+            sizes["limits"]["cpu"].is_string() && sizes["limits"] == sizes["requests"],
+            "{sizes}"
+        );
+    }
+    let before = pods(&world);
+    change(
+        &world,
+        &json!({ "sidecars": { "proxyDisabled": true, "proxyEnabled": true } }),
+    );
+    reports(&world, "InvalidSpec").await;
+    change(&world, &json!({ "sidecars": { "proxyEnabled": false } }));
+    restarted(&world, &before).await;
+    assert_eq!(names(&world), WITHOUT_PROXY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_says_what_it_risks_until_its_restart() {
+    let world = upgraded::<Fleet>(ALONE).await;
+    assert_eq!(names(&world), "rivven");
+    for risk in ["power cut", "consumer groups"] {
+        assert_message(&condition(&status(&world), "RestartAdvised"), risk);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_is_one_event_and_damage_is_reported_until_it_is_confirmed() {
+    let mut world = running().await;
+    let report = |world: &World, damaged: &str| {
+        let result = json!({ "repaired": "removed 1 index entry", "damaged": damaged });
+        world.edit("pods", "rivven-x-0", |pod| {
+            pod["status"]["initContainerStatuses"][0]["state"]["terminated"]["message"] =
+                json!(result.to_string());
+        });
+    };
+    report(&world, "orders/0 has offsets twice");
+    reports(&world, "VolumeDamaged").await;
+    restart_operator(&mut world).await;
+    assert_eq!(world.warnings("VolumeRepaired"), 1);
+    let advice = text(&condition(&status(&world), "VolumeIntact")["message"]);
+    let id = &advice.split_once("confirm-damage=").unwrap().1[..8];
+    world.annotate(CLUSTERS, "x", "rivven.io/confirm-damage", Some(id));
+    reports(&world, "AsWanted").await;
+    report(&world, "orders/1 has offsets twice");
+    reports(&world, "VolumeDamaged").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_names_its_settings_that_have_no_effect() {
+    let world = running().await;
+    let config =
+        json!({ "maxMessageBytes": 1024, "segmentBytes": 4096, "compressionType": "zstd" });
+    let acls = json!([{ "principal": "*", "operations": ["Read"] }]);
+    world.apply(topic_of_x("plain", &json!({})));
+    world
+        .apply_and_settle(topic_of_x(
+            "tuned",
+            &json!({ "config": config, "acls": acls }),
+        ))
+        .await;
+    assert_message(&world.status(TOPICS, "plain"), "matches the spec");
+    assert_eq!(world.phase(TOPICS, "tuned"), "Ready");
+    let others = "config.segmentBytes, config.compressionType, acls;";
+    assert_message(
+        &world.status(TOPICS, "tuned"),
+        &format!("no effect on its cluster: config.maxMessageBytes, {others}"),
+    );
+
+    let before = pods(&world);
+    change(
+        &world,
+        &json!({ "sidecars": { "proxyEnforcesMaxMessageBytes": true } }),
+    );
+    restarted(&world, &before).await;
+    world.settle().await.unwrap();
+    assert_message(
+        &world.status(TOPICS, "tuned"),
+        &format!("cluster: {others}"),
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_says_that_its_proxy_only_relays_for_an_unknown_version() {
+    let world: World = World::with(cluster(&json!({ "replicas": 1, "version": "nightly" }))).await;
+    assert_phase(&status(&world), "Ready", "ClientsUnprotected");
+    assert_message(
+        &condition(&status(&world), "ClientsProtected"),
+        "only relays",
+    );
+}

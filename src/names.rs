@@ -131,6 +131,13 @@ pub(crate) const CHECK_CONTAINER: &str = "check-volume";
 pub(crate) const WORKAROUNDS: &str = "rivven.io/workarounds";
 /// Annotation of a broker's pod: its proxy enforces `maxMessageBytes` of topics.
 pub(crate) const MESSAGE_LIMITS: &str = "rivven.io/message-limits";
+/// Annotation of a StatefulSet and its ConfigMap: the network access that stays until the brokers check
+/// what the accepted spec asks for.
+pub(crate) const HELD_ACCESS: &str = "rivven.io/held-access";
+/// Annotation of a StatefulSet and its ConfigMap: the generation of the cluster that turned logins off.
+pub(crate) const LOGINS_ENDED: &str = "rivven.io/logins-ended";
+/// Annotation of a cluster: the value of [`LOGINS_ENDED`] that a person has accepted.
+pub(crate) const CONFIRM_OPEN: &str = "rivven.io/confirm-open";
 /// Annotation of a cluster: the id of the damage to its volume that a person has accepted.
 pub(crate) const CONFIRM_DAMAGE: &str = "rivven.io/confirm-damage";
 /// Annotation of a broker's pod: the Secrets of its TLS proxy, as JSON.

@@ -116,6 +116,8 @@ condition_types! {
     ClientsProtected,
     /// Only backups of the current broker have written to the archive. Absent if that is so.
     ArchiveHasOneWriter,
+    /// Logins were not turned off. Absent if they were not, or once you have confirmed it.
+    LoginsKept,
 }
 
 impl ConditionType {
@@ -154,6 +156,7 @@ impl ConditionType {
             | Self::VolumeIntact
             | Self::ClientsProtected
             | Self::ArchiveHasOneWriter
+            | Self::LoginsKept
             | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected

@@ -119,6 +119,10 @@ impl Warning {
         condition: ConditionType::ArchiveHasOneWriter,
         reason: Reason::UploadsSuperseded,
     };
+    pub(crate) const LOGINS_ENDED: Self = Self {
+        condition: ConditionType::LoginsKept,
+        reason: Reason::LoginsEnded,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
         Self::ACCESS_NOT_APPLIED,
@@ -146,6 +150,7 @@ impl Warning {
         Self::VOLUME_DAMAGED,
         Self::CLIENTS_UNPROTECTED,
         Self::UPLOADS_SUPERSEDED,
+        Self::LOGINS_ENDED,
     ];
 
     /// Adds the condition if there are findings.

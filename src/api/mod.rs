@@ -11,6 +11,7 @@ pub mod metadata;
 pub mod pods;
 mod proxy;
 pub mod quantity;
+pub(crate) mod reach;
 mod requested;
 pub mod restore;
 pub mod security;

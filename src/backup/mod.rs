@@ -22,7 +22,7 @@ use crate::k8s::write::status::kubernetes_time;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::archive::find_risks;
+use crate::shared::archive::{find_risks, missing_pod};
 use crate::shared::last_backup::{LastBackup, Shortfalls, confirmed_gap, confirmed_losses};
 
 pub(crate) struct Observed {
@@ -108,6 +108,7 @@ impl Reconciler for RivvenBackup {
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
         findings.missed = missed.filter(|missed| missed.is_open(confirmed_gap(self)));
+        findings.job.missing_pod = missing_pod(observer, self, names::BACKUP).await;
         findings.job.login = logins::confirmation(ctx, self).await;
         Ok(Observed {
             view,

@@ -24,6 +24,7 @@ use self::observe::volumes::poll_interval;
 use self::observe::{ClusterView, observe_cluster};
 use crate::api::RivvenCluster;
 use crate::api::common::release;
+use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
@@ -74,6 +75,15 @@ impl Reconciler for RivvenCluster {
         findings.lost_in_rebuilds = conditions::losses(self);
         findings.size_without_unit = self.spec.size_without_unit();
         if let Some(access) = state::remembered(observer, uid) {
+            // The pod may wait for the Secret with the logins, which is not watched.
+            if seen
+                .brokers
+                .iter()
+                .flat_map(|it| &it.pod)
+                .any(|pod| pod.has_started() == Some(false) && pod.unschedulable.is_none())
+            {
+                ctx.access_inputs.send(name_of(&self.metadata));
+            }
             let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
             findings.is_audited = mode == Some(Mode::Audit);
             findings.access_problems.clone_from(&access.problems);

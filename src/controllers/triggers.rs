@@ -60,6 +60,7 @@ impl Triggers {
             canary::has_reason(cluster, &[Reason::Stopped]),
             canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
+            cluster.spec.tls.enabled,
             cluster.annotations().get(names::ADOPTABLE_TOPICS),
         );
         self.clusters

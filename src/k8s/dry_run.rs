@@ -93,7 +93,10 @@ async fn create(
     }
     if let Some(name) = replaces.filter(|_| why.contains("exceeded quota"))
         && let Some(running) = api.get_opt(name).await?
-        && fits_instead_of(&why, &running.spec.unwrap_or_default()) == Some(true)
+        && let Some((running, new)) = running.spec.zip(pod.spec)
+        // A quota for another priority class does not count the running pod. Without one, both have the default.
+        && new.priority_class_name.is_none_or(|class| running.priority_class_name == Some(class))
+        && fits_instead_of(&why, &running) == Some(true)
     {
         return Ok(DryRun::Passed);
     }

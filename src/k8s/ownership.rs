@@ -69,6 +69,7 @@ pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
             .iter()
             .find(|owner| owner["controller"] == json!(true))
     });
+    let name = live["metadata"]["name"].as_str().unwrap_or_default();
     match controller {
         Some(owner) if owner["uid"] == json!(uid) => {
             if live.pointer("/metadata/deletionTimestamp").is_some() {
@@ -79,13 +80,13 @@ pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
         }
         Some(owner) => Presence::Foreign {
             owner: format!(
-                "{} {}",
+                "{} {} (the controller of {name})",
                 owner["kind"].as_str().unwrap_or("something"),
                 owner["name"].as_str().unwrap_or_default()
             ),
         },
         None => Presence::Foreign {
-            owner: "somebody else (it has no controller)".to_owned(),
+            owner: format!("somebody else ({name} has no controller)"),
         },
     }
 }

@@ -18,7 +18,7 @@ use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::archive::find_risks;
+use crate::shared::archive::{find_risks, missing_pod};
 
 pub(crate) struct Observed {
     view: RestoreView,
@@ -48,6 +48,7 @@ impl Reconciler for RivvenRestore {
             &spec.inherited_metadata,
             &spec.source,
         );
+        findings.job.missing_pod = missing_pod(observer, self, names::RESTORE).await;
         findings.job.login = logins::confirmation(ctx, self).await;
         let lacks = |missed: &Missed| format!("the backup lacks {}", missed.describe());
         findings.incomplete = missed.as_ref().map(lacks);

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kube::ResourceExt;
+use rivven_fsm::Reason;
 use rivven_fsm::retention::{Backups, Expired, Schedule};
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::backups::saved_offsets;
 use super::execute::{delete_expired, record_losses};
@@ -18,6 +19,8 @@ use crate::broker;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::reconcile::{Context, ReconcileError};
+use crate::shared::access::logins::Client;
+use crate::shared::access::tenants::may_read;
 use crate::shared::canary;
 use crate::shared::sinks::Readers;
 
@@ -102,10 +105,44 @@ impl<'a> Deletion<'a> {
         let key = ObjectKey::of(self.cluster);
         let readers = Readers::of(&observer.caches, (key.namespace, key.name));
         for connect in readers.iter() {
-            self.record(connect, &expired).await.map_err(|error| {
-                let key = ObjectKey::of(connect);
-                Failure::Uncounted(format!("{}/{}", key.namespace, key.name), error)
-            })?;
+            let ObjectKey {
+                namespace, name, ..
+            } = ObjectKey::of(connect);
+            if !may_read(
+                observer,
+                self.cluster,
+                (namespace, &connect.login()),
+                &expired.topic,
+            )
+            .await
+            {
+                continue;
+            }
+            match self.record(connect, &expired).await {
+                // Another team could otherwise fill the shared volume, by making its connect unwritable.
+                Err(ReconcileError::Step(error))
+                    if namespace != key.namespace
+                        && matches!(error, StepError::Kubernetes(_))
+                        && error.is_refusal() =>
+                {
+                    let note = format!(
+                        "undelivered records of topic {} are deleted, and cannot be counted on this object: {error}",
+                        expired.topic
+                    );
+                    warn!(namespace, connect = name, "{note}");
+                    self.ctx
+                        .executor
+                        .warning_event(
+                            connect,
+                            "RecordsDelivered",
+                            Reason::UndeliveredRecordsDeleted,
+                            note,
+                        )
+                        .await;
+                }
+                outcome => outcome
+                    .map_err(|error| Failure::Uncounted(format!("{namespace}/{name}"), error))?,
+            }
         }
         self.ensure_writable().await?;
         let Expired { topic, offsets } = expired;

@@ -182,7 +182,7 @@ async fn check_sinks(
         return;
     }
     let readers = Readers::of(&observer.caches, (key.namespace, key.name));
-    match sinks::risks(&observer.brokers, target, &readers, schedule).await {
+    match sinks::risks(observer, cluster, target, &readers, schedule).await {
         Ok(risks) => remember_risks(&observer.memory, key.uid, risks),
         Err(error) => warn!(cluster = key.name, %error, "the offsets of sinks could not be read"),
     }

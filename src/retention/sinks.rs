@@ -15,11 +15,15 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::observe::{RetentionTarget, partition_logs, topics_and_time};
-use crate::api::RivvenConnect;
 use crate::api::connectors::SinkConnector;
+use crate::api::{RivvenCluster, RivvenConnect};
 use crate::broker::{self, Brokers, GroupOffsets, committed_offsets, next_record};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_finalizer;
 use crate::k8s::status::CommonStatus;
+use crate::observer::Observer;
+use crate::shared::access::logins::Client;
+use crate::shared::access::tenants::may_read;
 use crate::shared::sinks::{Readers, losses, subscription};
 
 /// The offsets of a group are read again after this time. They cover all its topics, so a request
@@ -98,11 +102,13 @@ impl<'a> Positions<'a> {
 
 /// Returns the sinks that are about to lose records, by the uid of their connect.
 pub(super) async fn risks(
-    brokers: &Brokers,
+    observer: &Observer,
+    cluster: &RivvenCluster,
     target: &RetentionTarget,
     readers: &Readers,
     schedule: &Schedule,
 ) -> Result<BTreeMap<String, Risks>, broker::Error> {
+    let brokers = &observer.brokers;
     let mut risks = BTreeMap::<String, Risks>::new();
     if readers.iter().flat_map(sinks).next().is_none() {
         return Ok(risks);
@@ -138,6 +144,16 @@ pub(super) async fn risks(
             behind.truncate(MAX_CHECKED);
         }
         for (_, sink, topic, partition, from) in behind {
+            if !may_read(
+                observer,
+                cluster,
+                (ObjectKey::of(connect).namespace, &connect.login()),
+                topic,
+            )
+            .await
+            {
+                continue;
+            }
             let oldest = next_record(brokers, target.broker(), (topic, partition), from).await?;
             let risk = oldest
                 .zip(limits.get(topic))

@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 use rivven_fsm::ArchiveJob;
-use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::cluster::{MissingPod, Prerequisite};
 
 use super::cluster_ref::has_own_users;
 use crate::api::InheritedMetadata;
@@ -10,10 +10,14 @@ use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::explain::why_no_pod_of_job;
+use crate::k8s::jobs::{has_ended, pods_of_jobs};
+use crate::k8s::ownership::has_label;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::MAX_AGE;
+use crate::k8s::redact::sanitize;
 use crate::names;
-use crate::observer::Settings;
+use crate::observer::{Observer, Settings};
 
 /// Returns the reasons why the cluster can be neither backed up nor restored.
 pub(crate) fn archive_unsupported(
@@ -73,4 +77,37 @@ pub(crate) fn find_risks(
     });
     job.not_allowed = settings.allowed.refused_of_jobs(inherited);
     job
+}
+
+/// Explains why a Job or Deployment has no pod. Their `label` names the backup or restore.
+pub(crate) async fn missing_pod(
+    observer: &Observer,
+    object: &impl ResourceExt,
+    label: &str,
+) -> Option<MissingPod> {
+    let (caches, namespace, name) = (&observer.caches, object.namespace()?, object.name_any());
+    let followers = caches
+        .deployments
+        .select(&namespace, |it| has_label(&it.metadata, label, &name));
+    let failure = followers.first().and_then(|it| {
+        let mut conditions = it.status.as_ref()?.conditions.iter().flatten();
+        conditions
+            .find(|it| it.type_ == "ReplicaFailure" && it.status == "True")?
+            .message
+            .as_ref()
+    });
+    if let Some(why) = failure {
+        return Some(MissingPod::Refused {
+            why: sanitize(why, &[]),
+        });
+    }
+    let jobs = caches.jobs.select(&namespace, |it| {
+        has_label(&it.metadata, label, &name) && it.spec.is_some() && !has_ended(it)
+    });
+    let uid = jobs
+        .iter()
+        .filter_map(|it| it.uid())
+        .find(|uid| pods_of_jobs(caches, &namespace, &[uid.as_str()].into()).is_empty())?;
+    let why = why_no_pod_of_job(&observer.reader, &observer.memory, &namespace, &uid).await;
+    Some(why.map_or(MissingPod::Expected, |why| MissingPod::Refused { why }))
 }

@@ -41,11 +41,13 @@ pub(super) async fn step(
                 replaced_at: ctx.now(),
             }),
             request: request.clone(),
+            is_followed: view.followed.is_some(),
         },
     };
     match step {
         Step::StagePassword => {
             (passwords.next, passwords.request) = (Some(new_password()?), request);
+            passwords.is_followed = view.followed.is_some();
         }
         Step::PromotePassword => passwords.promote(ctx.now()),
         Step::ExpirePassword => passwords.previous = None,

@@ -132,17 +132,24 @@ async fn add_secret(
     view: &mut UserView,
 ) -> Result<(), ObserveError> {
     let (key, seen) = (ObjectKey::of(user), &mut view.observation);
-    let Some(live) = read_secret(ctx, key).await? else {
+    let Some(live) = read_secret(ctx, key, &seen.login).await? else {
         return Ok(());
     };
     (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());
+    // Earlier releases did not record where a password is from.
+    if let Some(passwords) = &mut view.passwords {
+        passwords.is_followed |=
+            passwords.next.is_none() && view.followed.as_ref() == Some(&passwords.current.text);
+    }
     let presence = compare_object(
         &ctx.observer.memory,
         &secret::object(key),
         Some(&live.object),
         key.uid,
     );
-    seen.secret = match (presence, &live.passwords) {
+    seen.secret = match (presence, &view.passwords) {
+        // Of the Secrets without this owner, only a restored one is read.
+        (Presence::Foreign { .. }, Some(_)) => Presence::Drifted,
         (Presence::Current | Presence::Drifted, None) => Presence::Missing,
         (Presence::Current, Some(it)) if it.data(&view.connection) != live.data => {
             Presence::Drifted
@@ -155,6 +162,7 @@ async fn add_secret(
     let request = user.annotations().get(names::ROTATE);
     let is_requested = match &view.followed {
         Some(text) => *text != passwords.next.as_ref().unwrap_or(&passwords.current).text,
+        None if passwords.is_followed && user.spec.password_secret_ref.is_none() => true,
         None => request.is_some() && request != passwords.request.as_ref(),
     };
     seen.rotation = match &passwords.next {
@@ -173,6 +181,7 @@ async fn add_secret(
 async fn read_secret(
     ctx: &Context,
     user: ObjectKey<'_>,
+    login: &str,
 ) -> Result<Option<Arc<LiveSecret>>, ObserveError> {
     let (reader, entry) = (&ctx.observer.reader, user.cache_key(CACHED_SECRET));
     if let Some(cached) = reader.cache.get(&entry) {
@@ -182,11 +191,10 @@ async fn read_secret(
     let Some(found) = reader.json("Secret", user.namespace, &name).await? else {
         return Ok(None);
     };
-    let data = if is_foreign(&found, user.uid) {
-        Texts::new()
-    } else {
-        texts(&found)
-    };
+    let mut data = texts(&found);
+    if is_foreign(&found, user.uid) && !secret::is_restored(&found, &data, login) {
+        data.clear();
+    }
     let live = Arc::new(LiveSecret {
         object: without_data(found),
         passwords: Passwords::parse(&data, user.uid, ctx.now()),

@@ -47,6 +47,8 @@ struct State {
     current: Option<Verifier>,
     previous: Option<Previous>,
     request: Option<String>,
+    #[serde(default, skip_serializing_if = "crate::api::common::is_false")]
+    followed: bool,
 }
 
 #[derive(Clone)]
@@ -56,6 +58,8 @@ pub(super) struct Passwords {
     pub previous: Option<Previous>,
     /// The value of the annotation [`names::ROTATE`] at the last rotation.
     pub request: Option<String>,
+    /// The newest password is from `passwordSecretRef`.
+    pub is_followed: bool,
 }
 
 impl Passwords {
@@ -82,6 +86,7 @@ impl Passwords {
             previous: previous.or(state.previous).filter(is_ours),
             next: password(NEXT_KEY),
             request: state.request,
+            is_followed: state.followed,
             current,
         })
     }
@@ -112,6 +117,7 @@ impl Passwords {
             current: Some(self.current.hash.clone()),
             previous: self.previous.clone(),
             request: self.request.clone(),
+            followed: self.is_followed,
         };
         let mut data = connection.clone();
         data.insert(names::PASSWORD_KEY.to_owned(), self.current.text.clone());
@@ -119,6 +125,18 @@ impl Passwords {
         data.extend((self.next.clone()).map(|next| (NEXT_KEY.to_owned(), next.text)));
         data
     }
+}
+
+/// Returns true for a Secret that the operator wrote for this login, and that a restore has brought back
+/// without its owner. One that still names a deleted user must not revive that user's password.
+pub(super) fn is_restored(live: &Value, data: &Texts, login: &str) -> bool {
+    let ((label, operator), metadata) = (names::MANAGED_BY, &live["metadata"]);
+    metadata["ownerReferences"]
+        .as_array()
+        .is_none_or(Vec::is_empty)
+        && metadata["labels"][label] == operator
+        && data.contains_key(STATE_KEY)
+        && data.get(names::USERNAME_KEY).is_some_and(|it| it == login)
 }
 
 /// Renders the Secret without its content.

@@ -64,6 +64,12 @@ spec:
       expression: request.resource.resource
     - name: createsPod
       expression: variables.kind == 'pods' && request.operation == 'CREATE' && request.?subResource.orValue('') == ''
+    # A user adopts the Secret that a restore has brought back without its owner.
+    - name: adoptsSecret
+      expression: >-
+        variables.kind == 'secrets' && request.operation == 'UPDATE' && request.name.endsWith('-user') &&
+        !has(oldObject.metadata.ownerReferences) &&
+        oldObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'rivven-operator'
     - name: templates
       expression: >-
         request.operation == 'DELETE' || !(variables.kind in ['cronjobs', 'deployments', 'jobs', 'statefulsets']) ? [] :
@@ -104,7 +110,7 @@ spec:
     - expression: >-
         request.resource.group in ['rivven.io', 'events.k8s.io', 'coordination.k8s.io'] ||
         variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] ||
-        variables.objects.all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
+        (variables.adoptsSecret ? [object] : variables.objects).all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
           has(by.controller) && by.controller && by.apiVersion.startsWith('rivven.io/') && (
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
             by.kind == 'RivvenConnect' && (o.metadata.name + '-').startsWith('rivven-connect-' + by.name + '-') ||

@@ -30,6 +30,6 @@ fn taken((object, presence): &(Object, Presence)) -> Option<String> {
     };
     let kind = object.kind();
     Some(format!(
-        "a {kind} with the name that this backup needs belongs to {owner}"
+        "a {kind} with the name that this backup needs belongs to {owner}; rename this backup, or delete that object"
     ))
 }

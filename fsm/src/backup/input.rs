@@ -6,6 +6,7 @@ use super::losses::report_losses;
 use super::observation::Observation;
 use super::step::Step;
 use crate::decision::Decision;
+use crate::phase::Kind;
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
 
@@ -25,6 +26,11 @@ impl Input<'_> {
         }
         let records = |step: &mut Step| matches!(step, Step::Note(_));
         let is_running = observed.running.is_some();
-        findings.job.apply(decision, is_running, records)
+        findings.job.apply(
+            decision,
+            (Kind::Backup, observed.recorded),
+            is_running,
+            records,
+        )
     }
 }

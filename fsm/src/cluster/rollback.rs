@@ -1,10 +1,11 @@
 //! Decides whether brokers may roll back to an earlier spec. A single broker cannot roll back from a
 //! version that has started on its volume, because that version may have written a newer format.
 
-use chrono::TimeDelta;
+use chrono::{DateTime, TimeDelta, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::admission::version_key;
+use super::facts::pod::START_DEADLINE;
 use super::facts::{Broker, Pod, StatefulSet};
 
 /// The part of a spec that a rollback depends on.
@@ -43,6 +44,17 @@ pub fn is_proven(replicas: u32, set: Option<&StatefulSet>, brokers: &[Broker]) -
             };
             (0..replicas).all(runs)
         })
+}
+
+pub(crate) fn has_failed(pod: &Pod, now: DateTime<Utc>) -> bool {
+    !pod.ready && !pod.terminating && (pod.is_backing_off() || pod.is_overdue(now))
+}
+
+/// Whether a single broker has missed the deadline for its start. One that runs but is not ready yet may
+/// be recovering its partitions, so it gets more time.
+pub fn has_missed_start(pod: &Pod, now: DateTime<Utc>) -> bool {
+    let is_stuck = pod.has_started() != Some(true) || has_failed(pod, now);
+    !pod.ready && !pod.terminating && is_stuck && now - pod.created >= START_DEADLINE
 }
 
 /// Whether a failed rollout may roll back to `proven`, the last spec that ran successfully. A single

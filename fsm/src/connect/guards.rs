@@ -40,7 +40,10 @@ fn name_is_taken(observed: &Observation) -> Option<String> {
 
 fn taken((object, presence): &(Object, Presence)) -> Option<String> {
     match presence {
-        Presence::Foreign { owner } => Some(format!("a {} belongs to {owner}", object.kind())),
+        Presence::Foreign { owner } => Some(format!(
+            "a {} belongs to {owner}; rename this connect, or delete that object",
+            object.kind()
+        )),
         _ => None,
     }
 }

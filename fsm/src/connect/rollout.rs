@@ -31,6 +31,8 @@ pub struct Rollout {
     pub job: Option<Presence>,
     /// The workers' TLS settings, compared with the brokers'.
     pub certificate: Option<Validity>,
+    /// Why the workers do not have the requested `tls` yet.
+    pub pending_tls: Option<String>,
 }
 
 /// The progress of the rollout of the desired pod settings.
@@ -90,6 +92,9 @@ pub fn decide(observed: &Observation, rollout: &Rollout, now: DateTime<Utc>) -> 
     }
     if let Some(validity) = &rollout.certificate {
         decision = certificate(decision, validity, now);
+    }
+    if let Some(why) = &rollout.pending_tls {
+        mention(&mut decision, why);
     }
     if let Some(refusal) = &rollout.refusal {
         decision = refused(decision, observed, refusal);

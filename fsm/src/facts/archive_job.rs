@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use super::pod::MissingPod;
 use crate::access::Confirmation;
 use crate::decision::Decision;
+use crate::phase::{Kind, Phase};
+use crate::reason::{Cause, Reason};
 use crate::warning::Warning;
 
 /// The login of a backup or restore, and its risky settings, which earlier releases accepted.
@@ -13,6 +16,8 @@ pub struct ArchiveJob {
     pub login: Confirmation,
     pub not_allowed: Vec<String>,
     pub on_broker_volume: Option<String>,
+    /// Set while a Job or the continuous backup lacks its pod.
+    pub missing_pod: Option<MissingPod>,
 }
 
 impl ArchiveJob {
@@ -20,13 +25,30 @@ impl ArchiveJob {
     pub(crate) fn apply<S>(
         &self,
         mut decision: Decision<S>,
+        (kind, recorded): (Kind, Option<Phase>),
         is_running: bool,
         records: fn(&mut S) -> bool,
     ) -> Decision<S> {
         let results: Vec<S> = decision.steps.extract_if(.., records).collect();
         decision = self.login.hold(decision);
         decision.steps.splice(..0, results);
-        if is_running {
+        if let Some(MissingPod::Refused { why }) = &self.missing_pod
+            && !matches!(decision.phase, Phase::Pending | Phase::Terminating)
+            && !decision.reason.needs_person()
+        {
+            let cause = Cause::new(
+                Reason::PodRefused,
+                format!("its pod cannot be created: {why}"),
+            );
+            let mut refused = Decision::waiting(kind, recorded, Phase::Degraded, cause)
+                .with_steps(decision.steps);
+            decision
+                .conditions
+                .retain(|it| refused.condition(it.kind).is_none());
+            refused.conditions.extend(decision.conditions);
+            decision = refused;
+        }
+        if is_running || self.missing_pod.is_some() {
             // No watch reports the Job's progress.
             decision = decision.look_again_in(Duration::from_secs(10));
         }

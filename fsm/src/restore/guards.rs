@@ -22,7 +22,7 @@ pub const GUARDS: &[Guard<Observation>] = &[
         reason: Reason::NameCollision,
         refuses: |observed| match &observed.job {
             Some(Presence::Foreign { owner }) => Some(format!(
-                "a Job with the name that this restore needs belongs to {owner}"
+                "a Job with the name that this restore needs belongs to {owner}; rename this restore, or delete that object"
             )),
             _ => None,
         },

@@ -5,6 +5,7 @@ use super::observation::Observation;
 use super::step::Step;
 use crate::decision::Decision;
 use crate::facts::ArchiveJob;
+use crate::phase::Kind;
 use crate::warning::Warning;
 
 /// What was found besides the [`Observation`].
@@ -31,6 +32,11 @@ impl Input<'_> {
         let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks);
         let records = |step: &mut Step| matches!(step, Step::Note(_));
         let is_running = observed.running.is_some();
-        findings.job.apply(decision, is_running, records)
+        findings.job.apply(
+            decision,
+            (Kind::Restore, observed.recorded),
+            is_running,
+            records,
+        )
     }
 }

@@ -92,7 +92,9 @@ fn obstacle(observed: &Observation) -> Option<Cause> {
     match &observed.secret {
         Presence::Foreign { owner } => Some(Cause::new(
             Reason::NameCollision,
-            format!("the Secret that this user needs belongs to {owner}"),
+            format!(
+                "the Secret that this user needs belongs to {owner}; rename this user, or delete that object"
+            ),
         )),
         secret => secret.obstacle("Secret"),
     }

@@ -84,10 +84,10 @@ pub(super) fn choose(
     let fallback = history
         .proven
         .as_ref()
-        .filter(|_| halt.is_some())
-        .map(|proven| match &history.accepted {
+        .zip(halt.as_ref())
+        .map(|(proven, halt)| match &history.accepted {
             Some(accepted) if accepted.spec.replicas == 1 => {
-                proven.with_policies_of(&accepted.spec)
+                proven.with_policies_of(accepted, &input, &halt.template)
             }
             _ => proven.clone(),
         });
@@ -153,6 +153,7 @@ impl Chosen {
 /// Builds the admission input from the requested spec and the state of the running brokers.
 fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> fsm::Candidate {
     let mut spec = stored.cluster.spec.requested(stored.key.name);
+    spec.storage_bytes = bytes(&requested.spec.storage.size).unwrap_or(spec.storage_bytes);
     if let Err(problem) = requested.check() {
         spec.problems.push(format!(
             "annotation {}: {problem}",
@@ -166,7 +167,12 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
         spec.auth = false;
     }
     let accepted = stored.history.accepted.as_ref();
-    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins());
+    // Logins that have ended without a confirmation can be put back as they were.
+    let is_revert = stored
+        .history
+        .logins_ended
+        .is_some_and(|it| !stored.has_confirmed_open(it));
+    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins()) && !is_revert;
     spec.problems.extend(
         requested
             .spec

@@ -46,6 +46,12 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     let (cluster, running) = (stored.key, stored.running());
     let mut brokers = list_brokers(&observer.caches, cluster, running.spec.replicas);
     let serves = stored.deletion().is_none() && stored.history.accepted.is_some();
+    // Secrets are not watched, so the kubelet is the first to notice that this one is deleted.
+    let name = names::auth_secret(cluster.name);
+    let lacks_secret = |pod: &fsm::Pod| matches!(&pod.container, fsm::Container::Waiting { message, .. } if message.contains(&name));
+    if brokers.iter().flat_map(|it| &it.pod).any(lacks_secret) {
+        observer.reader.cache.remove(&cluster.cache_key(&name));
+    }
     let secret = if serves {
         Some(read_auth_secret(observer, cluster).await)
     } else {

@@ -1,5 +1,6 @@
 //! Renders the desired objects of the spec in force. Reads only caches.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use rivven_fsm::cluster::rollback::UpgradeFrom;
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::{Value, json};
 
+use super::access::{self, Access};
 use super::acls::add_acls;
 use super::admission::Chosen;
 use super::brokers::Reported;
@@ -23,6 +25,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::merge;
 use crate::k8s::pod::RESTARTED;
+use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
@@ -34,6 +37,7 @@ pub(super) struct Desired {
     /// The risks of running pods of an older generation, until the brokers restart.
     pub(super) outdated: Option<fsm::Outdated>,
     pub(super) resizable: Option<Resizable>,
+    pub(super) access: Access,
 }
 
 impl Desired {
@@ -85,7 +89,8 @@ pub(super) fn render_desired(
     {
         pod.annotate(RESTARTED, &at);
     }
-    let mut objects = render::cluster_with(&pod, &input);
+    let access = access::observe(observer, stored, &reported.brokers, revision);
+    let mut objects = with_access(&access, &pod, &input);
     objects.retain(|object, _| observer.settings.allowed.has(*object));
     if revision.trimmer_image.is_some() {
         render::trimmer::publish_unready_pod(&mut objects);
@@ -137,8 +142,31 @@ pub(super) fn render_desired(
     Desired {
         objects,
         resizable,
+        access,
         outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
     }
+}
+
+fn with_access(
+    access: &Access,
+    pod: &Template,
+    input: &render::Input<'_>,
+) -> BTreeMap<Object, Value> {
+    let mut spec = Cow::Borrowed(input.spec);
+    if let Some(held) = &access.held {
+        held.apply_to(spec.to_mut(), input.closed);
+    }
+    let mut objects = render::cluster_with(
+        pod,
+        &render::Input {
+            spec: &spec,
+            ..*input
+        },
+    );
+    for object in [Object::ConfigMap, Object::StatefulSet] {
+        objects.entry(object).and_modify(|it| access.annotate(it));
+    }
+    objects
 }
 
 /// Adds the annotations of the spec history, and returns the revisions that can be resized.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::resize::{Resizable, without_sizes};
 pub use super::revision::Revision;
+use crate::api::reach::Reach;
 use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::capabilities::ANNOTATION;
 use crate::cluster::render::{self, Generation};
@@ -38,6 +39,10 @@ pub(crate) struct History {
     pub(super) halt: Option<Halt>,
     pub(super) upgrade_from: Option<UpgradeFrom>,
     pub(super) resizable: Option<Resizable>,
+    pub(super) held: Option<Reach>,
+    pub(super) logins_ended: Option<i64>,
+    /// A pod of the proven spec could not start any more.
+    pub(super) is_proven_broken: bool,
     /// The annotations of the live pod template, where there is one.
     pod_annotations: Option<Value>,
     /// The StatefulSet is scaled to zero while its volumes are expanded.
@@ -67,6 +72,9 @@ impl History {
                 .pointer("/spec/template")
                 .map(|template| template["metadata"]["annotations"].clone()),
             stopped: set.pointer("/spec/replicas").and_then(Value::as_u64) == Some(0),
+            held: read(set, names::HELD_ACCESS),
+            logins_ended: read(set, names::LOGINS_ENDED),
+            is_proven_broken: false,
             needs_repair: false,
         }
     }
@@ -211,7 +219,10 @@ impl History {
         };
         let (to, from) = (release(&proven.spec), release(&accepted.spec));
         let is_safe = rollback::may_return(to, from, self.upgrade_from.as_ref(), brokers);
-        is_safe && proven != accepted && proven.template(input) != accepted.template(input)
+        is_safe
+            && !self.is_proven_broken
+            && proven != accepted
+            && proven.template(input) != accepted.template(input)
     }
 
     /// Returns the proven spec to record along with `in_force`. A healthy spec is recorded just

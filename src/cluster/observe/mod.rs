@@ -3,6 +3,7 @@
 //! | Stage | Result | Waits for |
 //! |---|---|---|
 //! | `stored` | the StatefulSet and the spec history | the API server, on a cache miss |
+//! | `rollback` | whether the last spec that ran could still start | the API server, if the broker is down |
 //! | `proxy` | whether the certificate has changed | the TLS proxy |
 //! | `references` | each referenced Secret and ConfigMap | the API server |
 //! | `brokers` | health, membership and partitions | the brokers |
@@ -15,6 +16,7 @@
 //!
 //! A failed read is passed on (`Presence::Unknown`, `Answer::Missing`) and treated as unsafe.
 
+mod access;
 pub(crate) mod acls;
 mod admission;
 mod brokers;
@@ -40,6 +42,7 @@ mod references;
 pub(super) mod resize;
 mod restore;
 mod revision;
+mod rollback;
 mod stored;
 mod trimmer;
 pub(crate) mod volumes;
@@ -115,7 +118,12 @@ async fn observe_in_stages(
     cluster: &RivvenCluster,
     now: DateTime<Utc>,
 ) -> Result<ClusterView, ObserveError> {
-    let stored = read_stored(observer, cluster, now).await?;
+    let mut stored = read_stored(observer, cluster, now).await?;
+    let no_hashes = BTreeMap::new();
+    let input = render_input(&observer.settings, &stored, &no_hashes);
+    if Box::pin(rollback::cannot_start(observer, &stored, &input, now)).await {
+        (stored.history.is_proven_broken, stored.history.halt) = (true, None);
+    }
     Box::pin(proxy::poll(observer, stored.key, now)).await;
     let references = read_references(&observer.reader, stored.key, stored.specs()).await;
     let reported = query_brokers(observer, &stored).await;
@@ -231,6 +239,9 @@ fn observe_operations(
 ) -> (Vec<fsm::Broker>, fsm::Operations) {
     let mut operations = fsm::Operations::default();
     operations.stopped = stored.cluster.spec.stopped;
+    operations.kept_size.clone_from(&stored.kept_size);
+    operations.is_access_pending = desired.access.is_pending || desired.access.held.is_some();
+    operations.logins_ended = desired.access.confirmation(stored);
     operations.trimmer = trimmer::observe(observer, stored);
     operations.without_resizer = volumes::without_resizer(&observer.caches, stored.key, &brokers);
     if let (Some(set), Some(live)) = (desired.objects.get(&Object::StatefulSet), stored.own_set()) {

@@ -167,7 +167,7 @@ async fn fewest_to_omit(
     Some(omitted)
 }
 
-async fn admit(
+pub(super) async fn admit(
     observer: &Observer,
     stored: &Stored<'_>,
     input: &render::Input<'_>,

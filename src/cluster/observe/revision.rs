@@ -6,8 +6,9 @@ use rivven_fsm::cluster::{self as fsm, Capabilities};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::api::RivvenClusterSpec;
 use crate::api::common::is_false;
+use crate::api::reach::Reach;
+use crate::api::{AuthMechanism, RivvenClusterSpec};
 use crate::broker::capabilities::may_need_workarounds;
 use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render::{self, Generation};
@@ -152,6 +153,11 @@ impl Revision {
         smaller
     }
 
+    /// Client certificates alone are a setting of TLS.
+    pub(super) fn has_logins(&self) -> bool {
+        self.proxy_checks_logins() || self.spec.auth.enabled && !self.has_proxy()
+    }
+
     pub(super) fn proxy_checks_logins(&self) -> bool {
         self.spec.proxy_checks_logins(self.capabilities())
     }
@@ -192,22 +198,47 @@ impl Revision {
         }
     }
 
-    /// Returns this revision with the settings of `newer` that decide which records are kept and who
-    /// may reach them. They cannot keep a pod from starting, so a rollback must not undo them.
-    pub(super) fn with_policies_of(&self, newer: &RivvenClusterSpec) -> Self {
-        let mut revision = self.clone();
+    /// Returns this revision as the target of a rollback from `newer`. It keeps the newer settings that
+    /// decide which records are kept, and the narrower network and logins.
+    pub(super) fn with_policies_of(
+        &self,
+        newer: &Self,
+        input: &render::Input<'_>,
+        failed_template: &str,
+    ) -> Self {
+        let (mut revision, newer) = (self.clone(), &newer.spec);
         let spec = &mut revision.spec;
         spec.storage.clone_from(&newer.storage);
         spec.config.log_retention_hours = newer.config.log_retention_hours;
         spec.config.log_retention_bytes = newer.config.log_retention_bytes;
         spec.network_policy.clone_from(&newer.network_policy);
-        if self.proxy_checks_logins()
-            && newer.proxy_checks_logins(self.capabilities())
-            && spec.auth.mechanism == newer.auth.mechanism
-        {
-            spec.auth.clone_from(&newer.auth);
+        Reach::of(newer, input.closed)
+            .within(Reach::of(&self.spec, input.closed))
+            .apply_to(spec, input.closed);
+
+        let (before, mut stricter) = (&self.spec.auth, revision.clone());
+        let auth = &mut stricter.spec.auth;
+        auth.clone_from(&newer.auth);
+        let can_start = if self.proxy_checks_logins() {
+            auth.rbac.enabled |= before.rbac.enabled;
+            auth.mode = if auth.is_audited() {
+                before.mode
+            } else {
+                auth.mode
+            };
+            auth.mechanism == before.mechanism
+        } else {
+            // A proxy that has run can check passwords too, unless just that is what has failed.
+            auth.mechanism == Some(AuthMechanism::Scram)
+                && self.proxy_image.is_some()
+                && self.generation >= Generation::INSPECTED
+                && stricter.template(input) != failed_template
+        };
+        if can_start && stricter.proxy_checks_logins() {
+            stricter
+        } else {
+            revision
         }
-        revision
     }
 
     /// Returns true if the revisions differ at most in their generation.

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::history::{History, Revision};
 use super::live::cached_object;
 use super::{certificate, default_image, failed_start};
+use crate::api::quantity::bytes;
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::cluster::{moves, render};
@@ -56,6 +57,8 @@ pub(super) struct Stored<'a> {
     /// The requested storage class is the one that the volumes have.
     pub(super) keeps_storage_class: bool,
     pub(super) rebuild: Stage,
+    /// Why `requested` has a larger `storage.size` than the spec.
+    pub(super) kept_size: Option<String>,
 }
 
 pub(super) async fn read_stored<'a>(
@@ -104,6 +107,7 @@ pub(super) async fn read_stored<'a>(
     }
     let recorded = cluster.annotations().get(names::MOVES);
     let mut requested = history.requested(cluster);
+    let kept_size = keep_size(&observer.caches, key, &history, &mut requested);
     let is_first_pod =
         history.proven.is_none() && is_first_pod(&observer.caches, cluster).unwrap_or(false);
     // Without its record, the image that a StatefulSet has pulled is unknown.
@@ -142,6 +146,7 @@ pub(super) async fn read_stored<'a>(
         stateful_set,
         requested,
         rebuild,
+        kept_size,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod,
         unsupported,
@@ -153,6 +158,40 @@ pub(super) async fn read_stored<'a>(
         moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
+}
+
+/// Volumes cannot shrink, and that must not hold back the rest of a reverted commit.
+fn keep_size(
+    caches: &Caches,
+    key: ObjectKey<'_>,
+    history: &History,
+    requested: &mut Revision,
+) -> Option<String> {
+    // Earlier releases refused the whole spec. To apply it at their upgrade could restart a broker.
+    let accepted = history
+        .accepted
+        .as_ref()
+        .filter(|it| it.generation >= render::Generation::CHECKED)?;
+    let (size, before) = (
+        &mut requested.spec.storage.size,
+        &accepted.spec.storage.size,
+    );
+    let wanted = bytes(size).filter(|it| Some(*it) < bytes(before))?;
+    let claims = own_claims(caches, key);
+    let provisioned = claims
+        .iter()
+        .filter_map(|it| pod::claim(it, key.uid).capacity)
+        .max();
+    let least = match provisioned {
+        Some(capacity) if capacity <= wanted => return None,
+        Some(capacity) if provisioned < bytes(before) => fsm::quantity(capacity),
+        _ => before.clone(),
+    };
+    let why = format!(
+        "storage.size was reduced to {size}, but the volumes have {least} and cannot shrink: set it back; the rest of the spec applies"
+    );
+    *size = least;
+    Some(why)
 }
 
 /// Returns the revision with this operator's image for its sidecars, or else with the running one.
@@ -308,6 +347,10 @@ impl Stored<'_> {
         self.own_set().is_some_and(|set| {
             set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] == NO_VOLUME
         })
+    }
+
+    pub(super) fn has_confirmed_open(&self, logins_ended: i64) -> bool {
+        self.cluster.annotations().get(names::CONFIRM_OPEN) == Some(&logins_ended.to_string())
     }
 
     pub(super) fn has_finalizer(&self) -> bool {

@@ -9,6 +9,7 @@ use crate::api::RivvenConnect;
 use crate::api::connectors::SinkConnector;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::shared::access::tenants::is_withheld;
 use crate::shared::cluster_ref::may_refer;
 use crate::shared::sinks::{Readers, subscription};
 
@@ -41,6 +42,18 @@ pub(super) fn shared(
     for peer in Readers::of(caches, cluster).iter() {
         let peer_key = ObjectKey::of(peer);
         for other in active(peer).filter(|_| peer_key.uid != key.uid) {
+            // A sink is refused if its namespace may not use the group, and must learn nothing by it.
+            let is_refused = |namespace| {
+                caches.is_cluster(cluster.0, cluster.1, |it| {
+                    is_withheld(caches, it, namespace, &other.consumer_group)
+                })
+            };
+            let is_shared = own
+                .iter()
+                .any(|sink| sink.consumer_group == other.consumer_group);
+            if !is_shared || is_refused(key.namespace) || is_refused(peer_key.namespace) {
+                continue;
+            }
             for sink in own
                 .iter()
                 .filter(|sink| sink.consumer_group == other.consumer_group)

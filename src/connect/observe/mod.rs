@@ -15,6 +15,7 @@ mod secrets;
 pub(super) mod slots;
 pub(super) mod tables;
 mod topics;
+mod transport;
 mod view;
 mod webhooks;
 mod workers;
@@ -105,7 +106,8 @@ pub(crate) async fn observe_connect(
         let (caches, reader) = (&observer.caches, &observer.reader);
         let config_map = connect_object(caches, reader, key, Object::ConfigMap, reading).await?;
         let own = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
-        let choice = Box::pin(rollout::choose(observer, connect, &existing, own, now)).await;
+        let mut choice = Box::pin(rollout::choose(observer, connect, &existing, own, now)).await;
+        choice.follow_broker(caches, connect);
         let in_force = choice.fallback.as_deref().unwrap_or(connect);
         add_desired(
             observer,
@@ -117,7 +119,7 @@ pub(crate) async fn observe_connect(
         )
         .await?;
         view.findings.rollout.certificate =
-            Box::pin(certificate::observe(observer, connect, now)).await?;
+            Box::pin(certificate::observe(observer, in_force, now)).await?;
         // Without the desired objects, no pod is known to have the settings in force.
         chosen = view
             .desired

@@ -10,10 +10,12 @@ use rivven_fsm::{Cause, Reason};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::transport;
 use super::view::ConnectView;
 use super::workers::Existing;
-use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::api::{RivvenConnect, RivvenConnectSpec, TlsSpec};
 use crate::connect::render::bare_template;
+use crate::k8s::caches::Caches;
 use crate::k8s::jobs::compare_job;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::Owner;
@@ -63,6 +65,9 @@ struct Record {
     proven: Option<Settings>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attempt: Option<Attempt>,
+    /// The last settings with TLS, for the time until the broker has turned it off too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tls: Option<TlsSpec>,
 }
 
 /// Other settings that have passed their check.
@@ -81,6 +86,8 @@ pub(super) struct Chosen {
     /// The connect with the proven settings, if the requested ones are not in force.
     pub(super) fallback: Option<Box<RivvenConnect>>,
     refusal: Option<Cause>,
+    /// Why the requested `tls` is not in force.
+    transport: Option<String>,
     record: Record,
     job: Option<Value>,
 }
@@ -102,6 +109,9 @@ pub(super) async fn choose(
     let hash = compare::hash(&json!([requested, restarted]));
     let mut chosen = Chosen::default();
     chosen.record.proven = record.proven;
+    chosen.record.tls = Some(connect.spec.tls.clone())
+        .filter(|it| it.enabled)
+        .or(record.tls);
     // Settings that this installation no longer allows are nothing to return to.
     let proven = (chosen.record.proven.as_ref())
         .filter(|proven| **proven != requested)
@@ -191,6 +201,16 @@ fn live_job(observer: &Observer, key: ObjectKey<'_>) -> Option<Value> {
 }
 
 impl Chosen {
+    pub(super) fn follow_broker(&mut self, caches: &Caches, connect: &RivvenConnect) {
+        if let Some((tls, why)) = transport::instead(caches, connect, self.record.tls.as_ref()) {
+            self.fallback
+                .get_or_insert_with(|| Box::new(connect.clone()))
+                .spec
+                .tls = tls;
+            self.transport = Some(why);
+        }
+    }
+
     /// Adds the Job and the next record to a view whose workers are observed.
     pub(super) fn add(
         mut self,
@@ -211,6 +231,7 @@ impl Chosen {
             self.record.update(settings(&connect.spec), view, now);
         }
         view.findings.rollout.refusal = self.refusal;
+        view.findings.rollout.pending_tls = self.transport;
 
         let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
             return;

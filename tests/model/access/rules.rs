@@ -52,8 +52,8 @@ async fn a_running_cluster_moves_to_logins_only_on_request_and_restarts_once() {
     assert_eq!(pods(&world), proxied);
 
     change(&world, &json!({ "auth": { "enabled": false } }));
-    restarted(&world, &proxied).await;
-    world.settle().await.unwrap();
+    crate::one_broker::reports(&world, "LoginsEnded").await;
+    assert_ne!(pods(&world), proxied);
     assert_condition(&applied(&world, "orders"), "False", "AuthenticationOff");
     assert_eq!(world.phase(TOPICS, "orders"), "Ready");
 }

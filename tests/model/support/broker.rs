@@ -169,7 +169,14 @@ impl Fleet {
 
     pub fn access(&self) -> Access {
         let fleet = self.clone();
-        Access::Piped(Arc::new(move |address, port| fleet.reach(address, port)))
+        Access::Piped(Arc::new(move |address, port| {
+            let plain = fleet.reach(address, port);
+            if address.tls.is_some() {
+                super::proxy::serve_tls(&fleet.0.sim, plain)
+            } else {
+                plain
+            }
+        }))
     }
 
     /// Delays each response of the brokers in a namespace.

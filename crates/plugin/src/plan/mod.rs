@@ -171,6 +171,9 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         sight.observation.replicas,
     );
     let mut operations = sight.operations;
+    if let Some(why) = &operations.kept_size {
+        text.push_str(&wrapped("  Stays     ", &plain(why), width()));
+    }
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
     let outcome = forecast::run(sight.observation, operations, now);
     text.push_str(&narrated(&outcome, before.is_none()));
@@ -181,6 +184,12 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         .filter(|_| !clustering || replicas < 3)
     {
         text.push_str(&wrapped("  Downtime  ", &plain(why), width()));
+    }
+    for line in running
+        .iter()
+        .flat_map(|it| after.spec.wider_access(&it.spec, sight.closed))
+    {
+        text.push_str(&wrapped("  Opens     ", line, width()));
     }
     text.push_str(&clients::section(server, running.as_ref(), &after).await);
     text.push_str(&unknown_here(

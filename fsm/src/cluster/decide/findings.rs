@@ -43,14 +43,59 @@ pub struct Findings {
     pub clients_unprotected: Option<String>,
 }
 
+/// Reports the parts of an accepted spec that are not in force, or that may be a mistake.
+fn report_spec(
+    mut decision: Decision<Step>,
+    observed: &Observation,
+    operations: &Operations,
+) -> Decision<Step> {
+    const PENDING: &str = "the running brokers do not check the requested TLS, logins or rules yet, and the network is not widened until they do";
+    let (kind, is_accepted) = (
+        ConditionType::SpecAccepted,
+        observed.admission.refusals().is_empty(),
+    );
+    if operations.is_access_pending {
+        decision.message = format!("{}; {PENDING}", decision.message);
+        if is_accepted {
+            decision = decision.with_condition(
+                kind,
+                true,
+                Reason::Accepted,
+                format!("the spec is accepted, but {PENDING}"),
+            );
+        }
+    }
+    if let Some(why) = operations.kept_size.as_ref().filter(|_| is_accepted) {
+        decision = decision.with_condition(kind, false, Reason::StorageShrinkRefused, why);
+        decision.message = format!("{}; {why}", decision.message);
+        if decision.reason == Reason::AsWanted {
+            decision.reason = Reason::StorageShrinkRefused;
+        }
+    }
+    let open = "logins were turned off, so anybody who reaches the brokers can connect";
+    let finding = operations
+        .logins_ended
+        .as_ref()
+        .map(|command| format!("{open} once they have restarted; to confirm that: {command}"));
+    Warning::LOGINS_ENDED.report_as_reason(
+        decision,
+        &format!("{open}; see the condition LoginsKept"),
+        finding.as_slice(),
+    )
+}
+
 impl Findings {
     pub(super) fn report(
         &self,
         mut decision: Decision<Step>,
         key: (&str, &str),
         observed: &Observation,
-        Operations { rebuild, .. }: &Operations,
+        operations: &Operations,
     ) -> Decision<Step> {
+        let rebuild = &operations.rebuild;
+        if observed.deletion.is_none() {
+            decision = report_spec(decision, observed, operations);
+        }
         if let Some(retention) = &self.retention {
             decision = report_kept(retention.tell(decision), self.kept_records, key);
         }

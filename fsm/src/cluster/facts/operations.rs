@@ -25,6 +25,12 @@ pub struct Operations {
     /// The sidecar that keeps the write-ahead log empty. `None`: no broker needs one, or its pod is
     /// of an earlier release, which `RestartAdvised` reports.
     pub trimmer: Option<Trimmer>,
+    /// Why `storage.size` is not applied with the rest of the spec.
+    pub kept_size: Option<String>,
+    /// The running brokers do not check what the spec in force asks for, so the network is not widened.
+    pub is_access_pending: bool,
+    /// Logins were turned off, and nobody has confirmed that with this command.
+    pub logins_ended: Option<String>,
 }
 
 /// The sidecar that keeps the write-ahead log empty.

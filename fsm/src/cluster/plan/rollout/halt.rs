@@ -7,6 +7,7 @@ use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::pod::START_DEADLINE;
 use crate::cluster::facts::{Broker, MissingPod, Observation, Pod};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::rollback::{has_failed, has_missed_start};
 use crate::cluster::step::Step;
 use crate::reason::{Cause, Reason};
 
@@ -27,8 +28,10 @@ pub fn plan(observed: &Observation) -> Option<Plan> {
         return None;
     }
     let failed = |broker: &&Broker| match &broker.pod {
-        Some(pod) if is_only_broker => is_on_revision(pod) && has_missed_deadline(pod, observed),
-        Some(pod) => is_on_revision(pod) && has_failed(pod, observed),
+        Some(pod) if is_only_broker => {
+            is_on_revision(pod) && has_missed_start(pod, observed.seen_at)
+        }
+        Some(pod) => is_on_revision(pod) && has_failed(pod, observed.seen_at),
         // A pod that the API server refused to create would have had the new revision.
         None => matches!(broker.missing, MissingPod::Refused { .. }),
     };
@@ -41,16 +44,6 @@ pub fn plan(observed: &Observation) -> Option<Plan> {
         message: message.clone(),
     };
     Some(Plan::act(step, reason, message))
-}
-
-fn has_failed(pod: &Pod, observed: &Observation) -> bool {
-    !pod.ready && !pod.terminating && (pod.is_backing_off() || pod.is_overdue(observed.seen_at))
-}
-
-/// A broker that runs but is not ready yet may be recovering its partitions, so it gets more time.
-fn has_missed_deadline(pod: &Pod, observed: &Observation) -> bool {
-    let is_stuck = pod.has_started() != Some(true) || has_failed(pod, observed);
-    !pod.ready && !pod.terminating && is_stuck && observed.seen_at - pod.created >= START_DEADLINE
 }
 
 /// Returns the time that the only broker has left to start on a new revision. No watch reports the

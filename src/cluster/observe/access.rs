@@ -1,0 +1,132 @@
+//! Keeps the network from opening before the brokers check their clients, and notices when logins end.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use rivven_broker_client::access::Mode;
+use rivven_fsm::cluster::{Broker, rollback};
+use serde_json::{Value, json};
+
+use super::revision::Revision;
+use super::stored::Stored;
+use crate::api::reach::Reach;
+use crate::k8s::pod;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::access::state;
+use crate::shared::brokers::broker_pod;
+use crate::shared::certificate::proxy_tls;
+
+#[derive(Default)]
+pub(super) struct Access {
+    /// The network access to render, if it is narrower than that of the spec in force.
+    pub(super) held: Option<Reach>,
+    /// The running broker lacks the TLS or the logins of the spec in force.
+    pub(super) is_pending: bool,
+    logins_ended: Option<i64>,
+}
+
+pub(super) fn observe(
+    observer: &Observer,
+    stored: &Stored<'_>,
+    brokers: &[Broker],
+    in_force: &Revision,
+) -> Access {
+    let (history, spec, mut access) = (&stored.history, &in_force.spec, Access::default());
+    let Some(accepted) = &history.accepted else {
+        return access;
+    };
+    let is_rolled_out = rollback::is_proven(
+        accepted.spec.replicas,
+        stored.stateful_set.as_ref(),
+        brokers,
+    );
+    let has_run = history
+        .proven
+        .as_ref()
+        .filter(|_| !is_rolled_out)
+        .unwrap_or(accepted);
+    if !in_force.has_logins() {
+        let now = stored
+            .cluster
+            .metadata
+            .generation
+            .filter(|_| has_run.has_logins());
+        access.logins_ended = history.logins_ended.or(now);
+    }
+    if !spec.tls.enabled && !spec.auth.enabled {
+        return access;
+    }
+    let is_same = |other: &Revision| (&other.spec.tls, &other.spec.auth) == (&spec.tls, &spec.auth);
+    let is_checked = if in_force.has_proxy() {
+        let live = broker_pod(&observer.caches, stored.key, 0).filter(|it| pod::facts(it).is_up());
+        access.is_pending = live
+            .as_ref()
+            .is_some_and(|it| !has_checks(it, stored.key.name, in_force));
+        live.is_some() && !access.is_pending && has_policy(observer, stored.key.uid, in_force)
+    } else {
+        is_rolled_out || history.held.is_none() && is_same(has_run)
+    };
+    // Until this spec is written, the next pod would come from another template.
+    if !(is_checked && is_same(accepted)) {
+        let wanted = Reach::of(spec, stored.closed);
+        let applied = history
+            .held
+            .clone()
+            .unwrap_or_else(|| Reach::of(&accepted.spec, stored.closed));
+        access.held = Some(wanted.clone().within(applied)).filter(|it| *it != wanted);
+    }
+    access
+}
+
+fn has_checks(live: &Pod, cluster: &str, in_force: &Revision) -> bool {
+    let (served, wanted) = (
+        proxy_tls(live).unwrap_or_default(),
+        in_force.spec.tls.resolved(cluster),
+    );
+    (served.enabled || !wanted.enabled)
+        && (wanted.client_ca_secret_name.is_none()
+            || served.client_ca_secret_name == wanted.client_ca_secret_name)
+        && (live.annotations().contains_key(names::LOGINS) || !in_force.proxy_checks_logins())
+}
+
+/// The mode and the rules change without a restart. The written policy is the proxy's next one.
+fn has_policy(observer: &Observer, uid: &str, in_force: &Revision) -> bool {
+    let auth = &in_force.spec.auth;
+    if !in_force.proxy_checks_logins() || auth.is_audited() || observer.reader.plan_only {
+        return true;
+    }
+    state::remembered(observer, uid).is_some_and(|access| {
+        [&access.confirmed, &access.written].into_iter().all(|it| {
+            it.as_ref().is_some_and(|it| {
+                it.policy.mode == Mode::Enforce && (it.policy.rules || !auth.rbac.enabled)
+            })
+        })
+    })
+}
+
+impl Access {
+    pub(super) fn annotate(&self, object: &mut Value) {
+        let annotations = &mut object["metadata"]["annotations"];
+        if let Some(held) = &self.held {
+            annotations[names::HELD_ACCESS] = json!(json!(held).to_string());
+        }
+        if let Some(generation) = self.logins_ended {
+            annotations[names::LOGINS_ENDED] = json!(generation.to_string());
+        }
+    }
+
+    /// Returns the command that confirms the end of logins, until a person has run it.
+    pub(super) fn confirmation(&self, stored: &Stored<'_>) -> Option<String> {
+        let (id, key) = (
+            self.logins_ended
+                .filter(|it| !stored.has_confirmed_open(*it))?,
+            stored.key,
+        );
+        Some(format!(
+            "kubectl annotate rivvencluster {} -n {} --overwrite {}={id}",
+            key.name,
+            key.namespace,
+            names::CONFIRM_OPEN
+        ))
+    }
+}

@@ -118,6 +118,8 @@ condition_types! {
     ArchiveHasOneWriter,
     /// Logins were not turned off. Absent if they were not, or once you have confirmed it.
     LoginsKept,
+    /// Transactions stay atomic in a restore or rebuild. Absent while no client uses them.
+    TransactionsAtomic,
 }
 
 impl ConditionType {
@@ -157,6 +159,7 @@ impl ConditionType {
             | Self::ClientsProtected
             | Self::ArchiveHasOneWriter
             | Self::LoginsKept
+            | Self::TransactionsAtomic
             | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected

@@ -431,9 +431,11 @@ reasons! {
     /// No proxy works around the broker's faults.
     ClientsUnprotected => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/applications.md.",
     /// A backup of the broker from before a rebuild has uploaded records after it.
-    UploadsSuperseded => "Turn the old broker's machine off. Restores leave these records out, and the archive keeps them. See docs/lost-nodes.md.",
+    UploadsSuperseded => "See docs/lost-nodes.md#limits.",
     /// A change has turned off the logins of a running cluster.
     LoginsEnded => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
+    /// Clients use transactions, which have limits on the released broker.
+    TransactionsInUse => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/applications.md#transactions.",
 }
 
 impl fmt::Display for Reason {

@@ -123,6 +123,10 @@ impl Warning {
         condition: ConditionType::LoginsKept,
         reason: Reason::LoginsEnded,
     };
+    pub(crate) const TRANSACTIONS: Self = Self {
+        condition: ConditionType::TransactionsAtomic,
+        reason: Reason::TransactionsInUse,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
         Self::ACCESS_NOT_APPLIED,
@@ -151,6 +155,7 @@ impl Warning {
         Self::CLIENTS_UNPROTECTED,
         Self::UPLOADS_SUPERSEDED,
         Self::LOGINS_ENDED,
+        Self::TRANSACTIONS,
     ];
 
     /// Adds the condition if there are findings.

@@ -66,6 +66,8 @@ impl Reconciler for RivvenCluster {
         );
         let mut findings = observe::protection::observe(observer, self, seen, set);
         findings.connection_limit = limit;
+        findings.has_transactions =
+            seen.is_available(0) && first.is_some_and(|it| observer.brokers.has_transactions(it));
         findings.retention = retention_status(caches, memory, self, seen);
         findings.kept_records = conditions::kept_records(memory, self);
         findings.hold = hold(memory, self, (uid, None), ctx.now());

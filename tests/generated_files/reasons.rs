@@ -25,7 +25,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Brokers and pods",
         "BrokerExited BrokerNotReady BrokerNotStopped BrokerRefused BrokerSilent \
          BrokerUnreachable BrokersStarting ConnectionLimitReached ContainerConfigError CrashLoop \
-         ClientsUnprotected NodeLost NodeUnreachable \
+         ClientsUnprotected NodeLost NodeUnreachable TransactionsInUse \
          ImagePullFailed OutOfMemory PodCannotStart PodFailed PodRefused Unschedulable",
     ),
     (

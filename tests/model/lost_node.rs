@@ -122,7 +122,7 @@ async fn rebuild(crash_after_write: Option<u64>) -> u64 {
     assert_message(
         &lost,
         &format!(
-            "acknowledged later (its PersistentVolume {} is retained)",
+            "declared dead (its PersistentVolume {} is retained)",
             scene.volume
         ),
     );

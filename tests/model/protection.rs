@@ -228,3 +228,16 @@ async fn a_cluster_says_that_its_proxy_only_relays_for_an_unknown_version() {
         "only relays",
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_use_of_transactions_is_a_condition() {
+    let world: World = World::with(released()).await;
+    assert!(condition(&status(&world), "TransactionsAtomic").is_null());
+    world.fleet.report("proxy", json!({ "transactions": true }));
+    world.pass(70).await;
+    assert_phase(&status(&world), "Ready", "AsWanted");
+    assert_message(
+        &condition(&status(&world), "TransactionsAtomic"),
+        "proxyRefusesTransactions",
+    );
+}

@@ -44,6 +44,7 @@ pub(in crate::broker) struct BrokerState {
     pub(in crate::broker) partitions: tokio::sync::Mutex<Option<Cached<Partitions>>>,
     pub(in crate::broker) topics: tokio::sync::Mutex<Option<Cached<Listed>>>,
     pub(in crate::broker) groups: Groups,
+    pub(in crate::broker) has_transactions: Mutex<bool>,
     pub(in crate::broker) connections: tokio::sync::Mutex<Option<Cached<Option<u64>>>>,
     pub(in crate::broker) canary: tokio::sync::Mutex<Answers>,
     /// A container id, and the topics in which that container had no leftover records.

@@ -32,6 +32,7 @@ pub(in crate::broker) struct Health {
     pub(in crate::broker) node_id: String,
     /// The broker is the controller leader.
     pub(in crate::broker) leader: bool,
+    pub(in crate::broker) has_transactions: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +40,12 @@ struct HealthBody {
     status: String,
     node_id_str: String,
     is_leader: bool,
+    proxy: Option<ProxyHealth>,
+}
+
+#[derive(Deserialize)]
+struct ProxyHealth {
+    transactions: bool,
 }
 
 /// With the dashboard on, any unknown path returns 200 with HTML (observed on 0.0.22), so the body
@@ -53,6 +60,7 @@ pub(in crate::broker) async fn health(
         ok: answer.status == StatusCode::OK && body.status == "healthy",
         node_id: one_line(&body.node_id_str),
         leader: body.is_leader,
+        has_transactions: body.proxy.is_some_and(|it| it.transactions),
     })
 }
 
@@ -359,6 +367,7 @@ mod tests {
         for (status, ok) in [(200, true), (503, false)] {
             let (caller, address) = answering(status, body.len(), body).await;
             let expected = Health {
+                has_transactions: false,
                 ok,
                 node_id: "rivven-x-0".to_owned(),
                 leader: true,

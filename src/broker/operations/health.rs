@@ -85,6 +85,11 @@ impl Brokers {
         slot.insert(cached).answer.clone()
     }
 
+    /// Returns true if, at the last health check, the proxy had seen a transaction.
+    pub(crate) fn has_transactions(&self, address: &BrokerAddress) -> bool {
+        *self.known(address).has_transactions.lock()
+    }
+
     /// Returns the metadata of all partitions. `ordinal` maps a node id to a broker ordinal.
     pub async fn partitions(
         &self,
@@ -155,6 +160,7 @@ async fn probe(
         caller.timed("health", admin::health(caller, address)),
         caller.timed("version", admin::version(caller, address))
     )?;
+    *brokers.known(address).has_transactions.lock() = health.has_transactions;
     // The process reports healthy even without a client port (observed on 0.0.22).
     brokers.call(address, container_id, &Ping).await?;
     let mut healthy = health.ok;

@@ -1,7 +1,7 @@
 //! The container that terminates TLS and checks logins for a broker that cannot. It takes over the pod's
 //! ports, and the broker listens on loopback only.
 
-use k8s_openapi::api::core::v1::{Container, Probe, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Probe, ResourceRequirements, VolumeMount};
 use serde_json::json;
 
 use super::generation::Generation;
@@ -20,6 +20,7 @@ const IMAGE: &str = concat!("localhost/rivven-operator:", env!("CARGO_PKG_VERSIO
 const CERTIFICATE_DIR: &str = "/etc/rivven-tls";
 const CLIENT_CA_DIR: &str = "/etc/rivven-client-ca";
 const ACCESS_DIR: &str = "/etc/rivven-access";
+const DATA_DIR: &str = "/var/lib/rivven-proxy";
 const STATE_DIR: &str = "/run/rivven-proxy";
 
 /// Adds the proxy to a pod. The kubelet keeps the mounted Secrets up to date, so certificates are
@@ -48,6 +49,15 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     }
     if has_workarounds(generation, input) {
         pod.annotate(names::WORKAROUNDS, "true");
+        // Its journal of aborted transactions must live as long as their records. No topic begins with a dot.
+        args.push(format!("--data-dir={DATA_DIR}"));
+        push(
+            &mut proxy.volume_mounts,
+            VolumeMount {
+                sub_path: Some(".proxy".into()),
+                ..volume::mount("data", DATA_DIR)
+            },
+        );
     }
     let sidecars = input.spec.sidecars.as_ref();
     if sidecars.is_some_and(|it| it.proxy_refuses_transactions) {

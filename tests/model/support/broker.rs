@@ -774,6 +774,7 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             fleet.proxy.status(&fleet.sim).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
             json!({
+                "proxy": fleet.reports.lock().unwrap().get("proxy"),
                 "status": "healthy", "node_id": 1, "node_id_str": address.pod, "is_leader": true, "leader_id": 1,
                 "cluster_mode": false,
             })

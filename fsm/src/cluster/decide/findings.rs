@@ -41,6 +41,8 @@ pub struct Findings {
     pub volume_unchecked: Option<String>,
     /// Why no proxy works around the broker's faults.
     pub clients_unprotected: Option<String>,
+    /// A client has begun a transaction.
+    pub has_transactions: bool,
 }
 
 /// Reports the parts of an accepted spec that are not in force, or that may be a mistake.
@@ -157,6 +159,10 @@ impl Findings {
                 Warning::VOLUME_UNCHECKED.report_as_reason(decision, risk, &all)
             }
         };
+        if self.has_transactions {
+            let limits = "clients use transactions: a restore or rebuild can bring back a part of a committed one, an open one holds back sinks and backups, and aborted records appear if the broker runs without its proxy";
+            decision = Warning::TRANSACTIONS.report(decision, &[limits.to_owned()]);
+        }
         let risk = "clients can lose records or hang; see the condition ClientsProtected";
         Warning::CLIENTS_UNPROTECTED.report_as_reason(
             decision,

@@ -87,14 +87,17 @@ impl JobResult {
                 lost.to
             )
         };
-        let mut parts = vec![format!(
-            "any records that were published between {saved} and {} are missing",
-            time(noticed)
-        )];
-        parts.extend((!retained.is_empty()).then(|| format!(
-            "and so are any that the broker on the dead node acknowledged later (its PersistentVolume {} is retained)",
-            sanitize(&retained.join(" and "), &[])
-        )));
+        let mut parts = vec![if retained.is_empty() {
+            format!(
+                "any records that were published between {saved} and {} are missing",
+                time(noticed)
+            )
+        } else {
+            format!(
+                "any records that were published to the broker on the dead node after {saved} are missing, also those that it acknowledged after its node was declared dead (its PersistentVolume {} is retained)",
+                sanitize(&retained.join(" and "), &[])
+            )
+        }];
         parts.extend(self.lost.iter().map(offsets));
         parts.extend((self.more > 0).then(|| {
             format!(

@@ -4,6 +4,9 @@
 //! open descriptor and reads nothing. So a file can be renamed and truncated under it: the broker
 //! writes on at its old offset, into a sparse file. Unlike an unlinked file, a renamed one is still
 //! found after a restart of this program.
+//!
+//! A full XFS creates no file, and a broker that cannot open its log does not start. So some empty
+//! spare files are kept, and on a full volume one of them is linked to the name that the broker opens.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -14,12 +17,19 @@ use anyhow::{Context, Result};
 
 const LOG: &str = "wal";
 const TRIMMED: &str = "trimmed";
+const SPARE: &str = "spare";
+/// The file that a broker opens at its start, without the extension.
+const FIRST: &str = "00000000000000000000";
+/// Each start on a full volume uses one, and only a start without writes gives them back.
+const SPARE_FILES: usize = 8;
 /// The broker has at most two files open: the one that it writes to, and the next one.
 const KEPT_FILES: usize = 4;
 /// A smaller file is not worth a truncation, which delays the broker's next sync.
 const TRUNCATE_FROM: u64 = 1 << 20;
 /// With this much free space, no write has failed for lack of it: a request has at most 10 MiB.
 const RESERVE: u64 = 32 << 20;
+/// With less free space, XFS may refuse to create a file.
+const FULL: u64 = 1 << 20;
 
 struct LogFile {
     path: PathBuf,
@@ -35,38 +45,116 @@ impl LogFile {
     /// preallocated then, while one that was truncated here has no length.
     fn is_unwritten(&self) -> bool {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with("00000000000000000000.")
-            && self.metadata.len() > 0
-            && self.allocated() == 0
+        name.starts_with(FIRST) && self.metadata.len() > 0 && self.allocated() == 0
+    }
+
+    fn is_large(&self) -> bool {
+        self.allocated() >= TRUNCATE_FROM
+    }
+
+    fn hide(&self) -> Result<()> {
+        // Each start of the broker uses the same name, and replacing a file would free its space.
+        let extension = format!("{}.{TRIMMED}", self.metadata.ino());
+        self.rename(&self.path.with_extension(extension))
+    }
+
+    fn rename(&self, to: &Path) -> Result<()> {
+        unless_gone(fs::rename(&self.path, to)).context("cannot rename a file")?;
+        Ok(())
+    }
+
+    fn truncate(&self) -> Result<()> {
+        let opened = File::options().write(true).open(&self.path);
+        unless_gone(opened.and_then(|file| file.set_len(0))).context("cannot truncate a file")?;
+        Ok(())
+    }
+
+    fn delete(&self) -> Result<()> {
+        unless_gone(fs::remove_file(&self.path)).context("cannot delete a file")?;
+        Ok(())
     }
 }
 
-/// Renames new files, truncates those that may be open, and deletes the others.
+/// Renames new files, and frees as much space as is safe while a broker may run.
 pub(crate) fn trim(dir: &Path, available: impl Fn() -> Result<u64>) -> Result<()> {
-    for file in list(dir, LOG)? {
-        // Each start of the broker uses the same name, and replacing a file would free its space.
-        let renamed = file
-            .path
-            .with_extension(format!("{}.{TRIMMED}", file.metadata.ino()));
-        unless_gone(fs::rename(&file.path, renamed)).context("cannot rename a file")?;
-    }
-    let files = list(dir, TRIMMED)?;
+    let files = hide(dir)?;
+    let available = available()?;
     // Closes the race with a full disk. A broker whose write has failed would append behind a partial
-    // record as soon as there is space, and lose these records at its next start. One that has just
-    // started has no partial record.
-    let has_just_started = files.last().is_some_and(LogFile::is_unwritten);
-    if !has_just_started && available()? < RESERVE {
-        return Ok(());
+    // record as soon as there is space, and lose these records at its next start.
+    if available >= RESERVE {
+        let (closed, kept) = files.split_at(files.len().saturating_sub(KEPT_FILES));
+        closed.iter().try_for_each(LogFile::delete)?;
+        let mut large = kept.iter().filter(|file| file.is_large());
+        large.try_for_each(LogFile::truncate)?;
+    } else if let Some((newest, older)) = files.split_last() {
+        if newest.is_unwritten() {
+            // A broker that has just started has no partial record.
+            recycle(dir, older)?;
+        } else if available < FULL && newest.is_large() && !older.iter().any(LogFile::is_large) {
+            // The kernel frees the space when the broker exits, and no earlier. An older large file
+            // would be taken for the open one in the next round, and be freed at once.
+            newest.delete()?;
+        }
     }
-    let (closed, kept) = files.split_at(files.len().saturating_sub(KEPT_FILES));
+    prepare_start(dir, available);
+    Ok(())
+}
+
+/// Frees the whole log. No broker may run.
+pub(crate) fn clear(dir: &Path) -> Result<()> {
+    recycle(dir, &hide(dir)?)
+}
+
+/// Lets the next broker open its log even if the volume is full by then. Errors are ignored: the
+/// file usually exists already, and otherwise the broker tries to create it.
+pub(crate) fn prepare_start(dir: &Path, available: u64) {
+    let is_empty = |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.len() == 0);
+    if available >= FULL {
+        for spare in spares(dir) {
+            let _ = File::create_new(spare);
+        }
+    } else if let Some(spare) = spares(dir).find(is_empty) {
+        // Not renamed, because a broker deletes this name when it stops.
+        let _ = fs::hard_link(spare, dir.join(FIRST).with_extension(LOG));
+    }
+}
+
+/// Returns the free bytes of the volume.
+pub(crate) fn available(dir: &Path) -> Result<u64> {
+    let volume = rustix::fs::statvfs(dir).context("cannot read the free space")?;
+    Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
+}
+
+/// Renames the files that a broker has used, and returns all renamed files.
+fn hide(dir: &Path) -> Result<Vec<LogFile>> {
+    let is_used = |file: &&LogFile| file.metadata.len() > 0;
+    // Listed before the spares, so that a file stops being a spare before it can be truncated.
+    let logs = list(dir, LOG)?;
+    for spare in list(dir, SPARE)?.iter().filter(is_used) {
+        if spare.metadata.nlink() > 1 {
+            spare.delete()?;
+        } else {
+            spare.hide()?;
+        }
+    }
+    logs.iter().filter(is_used).try_for_each(LogFile::hide)?;
+    list(dir, TRIMMED)
+}
+
+/// Frees files that no broker has open. They replace missing spares, which a full volume cannot create.
+fn recycle(dir: &Path, closed: &[LogFile]) -> Result<()> {
     for file in closed {
-        unless_gone(fs::remove_file(&file.path)).context("cannot delete a file")?;
-    }
-    for file in kept.iter().filter(|file| file.allocated() >= TRUNCATE_FROM) {
-        let opened = File::options().write(true).open(&file.path);
-        unless_gone(opened.and_then(|file| file.set_len(0))).context("cannot truncate a file")?;
+        file.truncate()?;
+        match spares(dir).find(|spare| !spare.exists()) {
+            Some(spare) => file.rename(&spare)?,
+            None => file.delete()?,
+        }
     }
     Ok(())
+}
+
+fn spares(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    (0..SPARE_FILES).map(move |number| dir.join(format!("{number}.{SPARE}")))
 }
 
 /// Returns true if the file system would fill the gap in a truncated file with zeros, at each write.
@@ -178,5 +266,19 @@ mod tests {
         write(&restarted, 1 << 32);
         trim(dir.path(), || Ok(0)).unwrap();
         assert!(allocated(&restarted) >= TRUNCATE_FROM);
+    }
+
+    #[test]
+    fn a_full_disk_does_not_get_the_space_of_an_earlier_brokers_file() {
+        let dir = TempDir::new().unwrap();
+        let earlier = create(&dir, 0);
+        write(&earlier, 0);
+        trim(dir.path(), || Ok(FULL)).unwrap();
+        write(&create(&dir, 0), 1);
+        for _ in 0..3 {
+            trim(dir.path(), || Ok(0)).unwrap();
+        }
+        assert_eq!(earlier.metadata().unwrap().nlink(), 1);
+        assert!(allocated(&earlier) >= TRUNCATE_FROM);
     }
 }

@@ -1,0 +1,53 @@
+//! Keeps what a repair removes, under the same path in a folder of the volume.
+
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+use super::reader::Reader;
+use super::write;
+
+/// The broker takes no folder with such a name for a topic.
+pub(super) const FOLDER: &str = ".removed";
+
+pub(super) struct Removed<'a> {
+    data: &'a Path,
+}
+
+impl<'a> Removed<'a> {
+    pub fn new(data: &'a Path) -> Self {
+        Self { data }
+    }
+
+    /// Copies a part of a file. Returns false if the volume has no room for it.
+    pub fn keep(&self, file: &Path, part: Range<u64>) -> Result<bool> {
+        // With this name, a repeated run adds no copy, and a later repair replaces none.
+        let checksum = Reader::open(file)?.checksum(part.clone())?;
+        let to = self.path(file, &format!("{}-{checksum:08x}", part.start))?;
+        let copied = write::create_parents(&to).and_then(|()| write::copy(file, part, &to));
+        write::if_room(copied).with_context(|| format!("cannot write {}", to.display()))
+    }
+
+    /// Moves a folder here. Returns false if the volume has no room for that.
+    pub fn take(&self, folder: &Path) -> Result<bool> {
+        let to = self.path(folder, &fs::metadata(folder)?.ino().to_string())?;
+        let moved = write::create_parents(&to).and_then(|()| fs::rename(folder, &to));
+        write::if_room(moved).with_context(|| format!("cannot create {}", to.display()))
+    }
+
+    fn path(&self, original: &Path, suffix: &str) -> Result<PathBuf> {
+        let path = self
+            .data
+            .join(FOLDER)
+            .join(original.strip_prefix(self.data)?);
+        Ok(path.with_added_extension(suffix))
+    }
+}
+
+/// Returns what a message adds about a copy.
+pub(super) fn remark(is_kept: bool) -> &'static str {
+    if is_kept { "" } else { " (no room for a copy)" }
+}

@@ -1,0 +1,118 @@
+//! Prints each finding, and sums them up for a container's termination message.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use anyhow::{Result, anyhow};
+use serde_json::{Map, Value};
+
+/// With three lists of this many bytes and their advice, the summary stays below 2 KiB.
+const LIST_BYTES: usize = 440;
+const PATH_BYTES: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Report {
+    subject: String,
+    /// By kind and subject. Sorted, so that the same findings give the same text.
+    findings: BTreeMap<&'static str, BTreeMap<String, Vec<String>>>,
+}
+
+impl Report {
+    /// Runs the check of one partition or file. Its failure stops no other check.
+    pub fn about(&mut self, subject: &str, check: impl FnOnce(&mut Self) -> Result<()>) {
+        let outer = std::mem::replace(&mut self.subject, subject.to_owned());
+        let result = catch_unwind(AssertUnwindSafe(|| check(self)));
+        if let Err(error) = result.unwrap_or_else(|_| Err(anyhow!("the check panicked"))) {
+            self.failed(format!("{error:#}"));
+        }
+        self.subject = outer;
+    }
+
+    pub fn repaired(&mut self, text: String) {
+        self.add("repaired", text);
+    }
+
+    pub fn damaged(&mut self, text: String) {
+        self.add("damaged", text);
+    }
+
+    pub fn failed(&mut self, text: String) {
+        self.add("failed", text);
+    }
+
+    fn add(&mut self, kind: &'static str, text: String) {
+        println!("{kind}: {}: {text}", self.subject);
+        let subjects = self.findings.entry(kind).or_default();
+        subjects.entry(self.subject.clone()).or_default().push(text);
+    }
+
+    pub fn summary(&self, removed: &Path) -> String {
+        let removed = shorten(&removed.to_string_lossy(), PATH_BYTES);
+        let advice = [
+            (
+                "repaired",
+                &*format!("What was removed is kept in {removed}"),
+            ),
+            (
+                "damaged",
+                "Consumers may have missed records: publish them again, or restore them from a backup. See docs/power-cuts.md",
+            ),
+            (
+                "failed",
+                "Remove the cause, and delete the broker's pod to check again",
+            ),
+        ];
+        let fields = advice.into_iter().filter_map(|(kind, advice)| {
+            let list = list(self.findings.get(kind)?);
+            Some((kind.to_owned(), format!("{list}. {advice}").into()))
+        });
+        Value::Object(fields.collect::<Map<_, _>>()).to_string()
+    }
+}
+
+fn list(subjects: &BTreeMap<String, Vec<String>>) -> String {
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for (subject, texts) in subjects {
+        let item = shorten(&format!("{subject}: {}", texts.join(", ")), LIST_BYTES);
+        if bytes + item.len() > LIST_BYTES {
+            let rest = subjects.len() - items.len();
+            items.push(format!("and {rest} more in the log of the check"));
+            break;
+        }
+        bytes += item.len() + 2;
+        items.push(item);
+    }
+    items.join("; ")
+}
+
+/// Also replaces the characters that are longer in JSON.
+fn shorten(text: &str, bytes: usize) -> String {
+    let text = text.replace(|c: char| c.is_control() || c == '"' || c == '\\', "?");
+    if text.len() <= bytes {
+        return text;
+    }
+    format!("{}...", &text[..text.floor_char_boundary(bytes - 3)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_fits_a_termination_message() {
+        for length in [1, 50, 1000] {
+            let (mut report, text) = (Report::default(), "ä\"\n".repeat(length));
+            for number in 0..100 {
+                report.about(&number.to_string(), |report| {
+                    report.repaired(text.clone());
+                    report.damaged(text.clone());
+                    Err(anyhow!(text.clone()))
+                });
+            }
+            let summary = report.summary(Path::new(&text));
+            assert!(summary.len() < 2048, "{summary}");
+            assert_eq!(summary.matches("more in the log").count(), 3);
+        }
+    }
+}

@@ -6,7 +6,7 @@
 //! found after a restart of this program.
 //!
 //! A full XFS creates no file, and a broker that cannot open its log does not start. So some empty
-//! spare files are kept, and on a full volume one of them is linked to the name that the broker opens.
+//! spare files are kept, and when space is low one of them is linked to the name that the broker opens.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -52,15 +52,18 @@ impl LogFile {
         self.allocated() >= TRUNCATE_FROM
     }
 
-    fn hide(&self) -> Result<()> {
+    fn hide(&self) -> Result<bool> {
         // Each start of the broker uses the same name, and replacing a file would free its space.
         let extension = format!("{}.{TRIMMED}", self.metadata.ino());
         self.rename(&self.path.with_extension(extension))
     }
 
-    fn rename(&self, to: &Path) -> Result<()> {
-        unless_gone(fs::rename(&self.path, to)).context("cannot rename a file")?;
-        Ok(())
+    /// Returns false if the volume has no room for the name.
+    fn rename(&self, to: &Path) -> Result<bool> {
+        match unless_gone(fs::rename(&self.path, to)) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => Ok(false),
+            result => result.map(|_| true).context("cannot rename a file"),
+        }
     }
 
     fn truncate(&self) -> Result<()> {
@@ -113,7 +116,10 @@ pub(crate) fn prepare_start(dir: &Path, available: u64) {
         for spare in spares(dir) {
             let _ = File::create_new(spare);
         }
-    } else if let Some(spare) = spares(dir).find(is_empty) {
+    }
+    if available < RESERVE
+        && let Some(spare) = spares(dir).find(is_empty)
+    {
         // Not renamed, because a broker deletes this name when it stops.
         let _ = fs::hard_link(spare, dir.join(FIRST).with_extension(LOG));
     }
@@ -125,20 +131,27 @@ pub(crate) fn available(dir: &Path) -> Result<u64> {
     Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
-/// Renames the files that a broker has used, and returns all renamed files.
+/// Renames the files that a broker has used, and returns them, the one that was written last at the end.
 fn hide(dir: &Path) -> Result<Vec<LogFile>> {
-    let is_used = |file: &&LogFile| file.metadata.len() > 0;
+    let is_used = |file: &LogFile| file.metadata.len() > 0;
     // Listed before the spares, so that a file stops being a spare before it can be truncated.
     let logs = list(dir, LOG)?;
-    for spare in list(dir, SPARE)?.iter().filter(is_used) {
+    for spare in list(dir, SPARE)?.into_iter().filter(is_used) {
         if spare.metadata.nlink() > 1 {
             spare.delete()?;
         } else {
             spare.hide()?;
         }
     }
-    logs.iter().filter(is_used).try_for_each(LogFile::hide)?;
-    list(dir, TRIMMED)
+    let mut files = Vec::new();
+    for log in logs.into_iter().filter(is_used) {
+        if !log.hide()? {
+            files.push(log);
+        }
+    }
+    files.extend(list(dir, TRIMMED)?);
+    files.sort_by_cached_key(|file| (file.metadata.modified().ok(), file.path.clone()));
+    Ok(files)
 }
 
 /// Frees files that no broker has open. They replace missing spares, which a full volume cannot create.
@@ -146,15 +159,21 @@ fn recycle(dir: &Path, closed: &[LogFile]) -> Result<()> {
     for file in closed {
         file.truncate()?;
         match spares(dir).find(|spare| !spare.exists()) {
-            Some(spare) => file.rename(&spare)?,
+            Some(spare) => _ = file.rename(&spare)?,
             None => file.delete()?,
         }
     }
     Ok(())
 }
 
+/// With these long names, XFS gives the folder a block, which has room for more names. It keeps a short
+/// list in the inode instead, and cannot extend that on a full volume.
 fn spares(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    (0..SPARE_FILES).map(move |number| dir.join(format!("{number}.{SPARE}")))
+    (0..SPARE_FILES).map(move |number| {
+        dir.join(format!(
+            "empty-log-for-a-start-on-a-full-volume-{number}.{SPARE}"
+        ))
+    })
 }
 
 /// Returns true if the file system would fill the gap in a truncated file with zeros, at each write.
@@ -170,7 +189,7 @@ pub(crate) fn lacks_sparse_files(dir: &Path) -> bool {
     probe.is_ok_and(|probe| probe.blocks() * 512 >= LENGTH)
 }
 
-/// Returns the files with this extension, the one that was written last at the end.
+/// Returns the files with this extension.
 fn list(dir: &Path, extension: &str) -> Result<Vec<LogFile>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).context("cannot list the folder")? {
@@ -182,7 +201,6 @@ fn list(dir: &Path, extension: &str) -> Result<Vec<LogFile>> {
             files.push(LogFile { path, metadata });
         }
     }
-    files.sort_by_cached_key(|file| (file.metadata.modified().ok(), file.path.clone()));
     Ok(files)
 }
 
@@ -257,7 +275,8 @@ mod tests {
         write(&file, 0);
         trim(dir.path(), || Ok(RESERVE - 1)).unwrap();
         assert!(allocated(&file) >= TRUNCATE_FROM);
-        assert!(list(dir.path(), LOG).unwrap().is_empty());
+        let logs = list(dir.path(), LOG).unwrap();
+        assert!(logs.iter().all(|log| log.metadata.len() == 0));
 
         let restarted = create(&dir, 0);
         trim(dir.path(), || Ok(0)).unwrap();

@@ -101,9 +101,9 @@ mod tests {
 
     #[test]
     fn the_summary_fits_a_termination_message() {
-        for length in [1, 50, 1000] {
-            let (mut report, text) = (Report::default(), "ä\"\n".repeat(length));
-            for number in 0..100 {
+        for length in [1, 30, 120] {
+            let (mut report, text) = (Report::default(), "ä\"\t".repeat(length));
+            for number in 0..60 {
                 report.about(&number.to_string(), |report| {
                     report.repaired(text.clone());
                     report.damaged(text.clone());

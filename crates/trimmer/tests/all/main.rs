@@ -1,0 +1,12 @@
+//! The check and the trimmer, with the released broker. Tests that mount a file system need root.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "helpers of tests fail as tests do"
+)]
+
+mod full_volume;
+mod healthy;
+mod power_cuts;
+mod repairs;
+mod support;

@@ -1,0 +1,120 @@
+//! A file system in an image, which can fill up and lose power.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use rivven_test_support::process::{data_directory, output};
+use rivven_test_support::wait::eventually;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use tempfile::TempDir;
+
+pub struct Disk {
+    pub path: PathBuf,
+    image: PathBuf,
+    _home: TempDir,
+}
+
+impl Disk {
+    pub fn new(kind: &str) -> Self {
+        let home = data_directory();
+        let (path, image) = (home.path().join("data"), home.path().join("image"));
+        File::create(&image).unwrap().set_len(320 << 20).unwrap();
+        let options = if kind == "xfs" {
+            ["-q", "-K"]
+        } else {
+            ["-qm0", "-b4096"]
+        };
+        output(
+            Command::new(format!("mkfs.{kind}"))
+                .args(options)
+                .arg(&image),
+        );
+        let disk = Self {
+            path,
+            image,
+            _home: home,
+        };
+        disk.mount();
+        disk
+    }
+
+    fn mount(&self) {
+        fs::create_dir(&self.path).unwrap();
+        output(
+            Command::new("mount")
+                .arg("-oloop")
+                .args([&self.image, &self.path]),
+        );
+    }
+
+    /// Stops the file system without writing its cache or its journal, as xfstests does.
+    pub fn cut_power(&self) {
+        let device = |path| fs::metadata(path).unwrap().dev();
+        assert_ne!(device(&self.path), device(&self.image), "not mounted");
+        output(
+            Command::new("xfs_io")
+                .args(["-xc", "shutdown"])
+                .arg(&self.path),
+        );
+    }
+
+    pub async fn reboot(&self) {
+        self.unmount();
+        // This also unmounts the copies in containers that have started meanwhile.
+        fs::remove_dir(&self.path).unwrap();
+        let devices = || output(Command::new("losetup").arg("-j").arg(&self.image));
+        eventually("the image to be released", async || devices().is_empty()).await;
+        self.mount();
+    }
+
+    /// Lazily, because a fork in another thread may hold one of its files for a moment.
+    fn unmount(&self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.path).status();
+    }
+
+    pub fn available(&self) -> u64 {
+        let volume = statvfs(&self.path).unwrap();
+        volume.f_bavail * volume.f_frsize
+    }
+
+    fn ballast(&self) -> File {
+        let path = self.path.join("ballast");
+        File::options()
+            .append(true)
+            .create(true)
+            .open(path)
+            .unwrap()
+    }
+
+    pub fn leave(&self, bytes: u64) {
+        let (file, excess) = (self.ballast(), self.available().saturating_sub(bytes));
+        if excess > 0 {
+            fallocate(
+                &file,
+                FallocateFlags::empty(),
+                file.metadata().unwrap().len(),
+                excess,
+            )
+            .unwrap();
+        }
+    }
+
+    pub fn fill(&self) {
+        self.leave(2 << 20);
+        let mut file = self.ballast();
+        // A sync returns the blocks that were reserved for metadata.
+        while file.write_all(&[1; 4096]).is_ok() {
+            while file.write_all(&[1; 4096]).is_ok() {}
+            file.sync_all().unwrap();
+        }
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.unmount();
+    }
+}

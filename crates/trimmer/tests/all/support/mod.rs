@@ -1,0 +1,4 @@
+pub mod client;
+pub mod disk;
+pub mod files;
+pub mod pod;

@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::process::Command;
-use std::sync::Arc;
 
 use fastrand::Rng;
 use futures::future::join_all;
@@ -54,7 +53,7 @@ async fn cut_between_syncs(kind: &str) -> (Disk, Pod, Records) {
     .await;
     // Consumers already get the records that the cut will lose.
     assert_eq!(client.read(0).await.len(), 484);
-    disk.cut_power();
+    disk.prepare_cut()();
     drop((strace, broker));
     disk.reboot().await;
     (disk, pod, acknowledged)
@@ -120,6 +119,7 @@ struct Load {
     acknowledged: [RefCell<Records>; PARTITIONS as usize],
     total: Cell<usize>,
     progress: Notify,
+    ignores_answers: Cell<bool>,
 }
 
 impl Load {
@@ -130,7 +130,11 @@ impl Load {
             let acknowledged = &self.acknowledged[partition as usize];
             let highest = acknowledged.borrow().keys().next_back().copied();
             let size = rng.usize(..32_000) >> rng.u8(..6);
-            for (offset, value) in client.publish(partition, 1, size).await? {
+            let records = client.publish(partition, 1, size).await?;
+            if self.ignores_answers.get() {
+                continue;
+            }
+            for (offset, value) in records {
                 let is_new = acknowledged.borrow_mut().insert(offset, value).is_none();
                 assert!(
                     is_new && Some(offset) > highest,
@@ -166,11 +170,13 @@ async fn random_cuts(kind: &str) {
         10
     };
     let mut rng = Rng::with_seed(seed(cuts));
-    let disk = Arc::new(Disk::new(kind));
+    let disk = Disk::new(kind);
     let (mut pod, load, mut repairs) = (Pod::new(&disk.path), Load::default(), Vec::new());
     let mut containers = (pod.broker().await, pod.trimmer().await);
     Client::with_topic(&pod, PARTITIONS).await;
     for cut in 1..=cuts {
+        let stop_disk = disk.prepare_cut();
+        load.ignores_answers.set(false);
         let clients = join_all((0..PRODUCERS).map(|_| Client::new(&pod))).await;
         let producers = join_all(
             clients
@@ -182,11 +188,16 @@ async fn random_cuts(kind: &str) {
             while load.total.get() < goal {
                 in_time(load.progress.notified()).await;
             }
-            // In another thread, so that the producers go on.
-            let disk = disk.clone();
-            tokio::task::spawn_blocking(move || disk.cut_power())
-                .await
-                .unwrap();
+            // While ext4 shuts down, a sync can report success for data that it drops. No machine
+            // answers after a real cut. So either the broker dies first, and every answer counts, or
+            // it writes until the disk stops, and answers count only until now.
+            if cut % 2 == 0 {
+                containers.0.signal(Signal::KILL);
+                stop_disk();
+            } else {
+                load.ignores_answers.set(true);
+                tokio::task::spawn_blocking(stop_disk).await.unwrap();
+            }
             drop(containers);
         };
         tokio::join!(producers, cut_power);

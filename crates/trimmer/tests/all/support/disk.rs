@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rivven_test_support::process::{data_directory, output};
 use rivven_test_support::wait::eventually;
@@ -50,15 +50,29 @@ impl Disk {
         );
     }
 
-    /// Stops the file system without writing its cache or its journal, as xfstests does.
-    pub fn cut_power(&self) {
+    /// Returns a function that stops the file system without writing its cache or its journal, as
+    /// xfstests does. The program for that is started now, so that the cut is not delayed.
+    pub fn prepare_cut(&self) -> impl FnOnce() + use<> {
         let device = |path| fs::metadata(path).unwrap().dev();
         assert_ne!(device(&self.path), device(&self.image), "not mounted");
-        output(
-            Command::new("xfs_io")
-                .args(["-xc", "shutdown"])
-                .arg(&self.path),
-        );
+        let mut command = Command::new("xfs_io");
+        command
+            .arg("-x")
+            .arg(&self.path)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
+        let (child, probe) = (command.spawn(), self.path.join("probe"));
+        move || {
+            let mut child = child.unwrap();
+            child
+                .stdin
+                .take()
+                .unwrap()
+                .write_all(b"shutdown\n")
+                .unwrap();
+            child.wait().unwrap();
+            assert!(File::create(probe).is_err(), "the file system still works");
+        }
     }
 
     pub async fn reboot(&self) {

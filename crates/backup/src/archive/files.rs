@@ -7,21 +7,23 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, fs};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use tokio::sync::Mutex;
 
 use super::buffer::download;
 use crate::format::avro::Blocks;
+use crate::format::generation::Generation;
+use crate::format::point::File;
 pub use crate::format::point::sha256;
-use crate::format::point::{File, Point};
 use crate::store::{self, Location, plain};
 
 pub(crate) const DATA: &str = "data";
-const POINTS: &str = "points";
+pub(super) const POINTS: &str = "points";
 /// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
 /// point of this size would name some 4 TiB of them.
 pub(crate) const LARGEST_FILE: u64 = 64 << 20;
@@ -31,9 +33,15 @@ pub(crate) const LARGEST_FILE: u64 = 64 << 20;
 pub struct Archive {
     store: Arc<dyn ObjectStore>,
     root: Path,
-    url: String,
+    pub(super) url: String,
     folder: Option<PathBuf>,
+    /// The generation whose files it lists and writes. `None`: the current one at each call.
+    pub(super) pinned: Option<Arc<Generation>>,
+    pub(super) writers: Arc<Mutex<Writers>>,
 }
+
+/// The generations that wrote restore points, by the name and the time of their files.
+pub(super) type Writers = HashMap<(String, DateTime<Utc>), u32>;
 
 /// A file that is missing, or has changed.
 #[derive(Debug)]
@@ -101,7 +109,16 @@ impl Archive {
             root,
             url,
             folder,
+            pinned: None,
+            writers: Arc::default(),
         })
+    }
+
+    pub(crate) fn in_generation(&self, generation: impl Into<Arc<Generation>>) -> Self {
+        Self {
+            pinned: Some(generation.into()),
+            ..self.clone()
+        }
     }
 
     /// The files of every partition.
@@ -131,7 +148,7 @@ impl Archive {
         &self,
         folder: &str,
     ) -> impl Stream<Item = Result<(String, ObjectMeta)>> + Unpin {
-        let folder = self.root.clone().join(folder);
+        let folder = self.path(folder);
         let list = self.store.list(Some(&folder));
         let begins = folder.as_ref().len() + 1;
         let url = self.url.clone();
@@ -219,97 +236,18 @@ impl Archive {
         Blocks::new(content).with_context(|| format!("{}/{path}", self.url))
     }
 
-    /// The names of all restore points, the oldest first.
-    pub async fn points(&self) -> Result<Vec<String>> {
-        let list = self.list(POINTS).try_collect::<Vec<_>>().await?;
-        let mut names: Vec<_> = list
-            .iter()
-            .filter_map(|(path, _)| point_name(path).map(str::to_owned))
-            .collect();
-        names.sort();
-        Ok(names)
-    }
-
-    /// The same, but it is an error if there is none.
-    pub(crate) async fn some_points(&self) -> Result<Vec<String>> {
-        let names = self.points().await?;
-        ensure!(
-            !names.is_empty(),
-            "{} holds no restore point: look for the right place with `rivven-backup list --source`",
-            self.url
-        );
-        Ok(names)
-    }
-
-    /// The restore point of this name, or the newest one at or before this time, or the newest of all.
-    pub async fn find(&self, wanted: Option<&str>) -> Result<String> {
-        let mut names = self.some_points().await?;
-        names.reverse();
-        let Some(wanted) = wanted else {
-            return Ok(names.swap_remove(0));
-        };
-        let found = match DateTime::parse_from_rfc3339(wanted) {
-            Ok(time) => names
-                .iter()
-                .find(|name| **name <= crate::format::point::name(time.into())),
-            Err(_) => names.iter().find(|name| *name == wanted),
-        };
-        found.cloned().with_context(|| {
-            format!(
-                "{} has no restore point {wanted}; it has {}",
-                self.url,
-                names.join(", ")
-            )
-        })
-    }
-
-    /// The restore point of this name or time; without one, the newest.
-    pub async fn point(&self, wanted: Option<&str>) -> Result<Point> {
-        self.read_point(&self.find(wanted).await?).await
-    }
-
-    /// A restore point that was listed.
-    pub async fn read_point(&self, name: &str) -> Result<Point> {
-        self.parse_point(name, Point::read).await
-    }
-
-    pub(crate) async fn parse_point<T>(
-        &self,
-        name: &str,
-        parse: fn(&[u8]) -> Option<T>,
-    ) -> Result<T> {
-        let path = point_path(name);
-        parse(&self.get(&path).await?)
-            .ok_or_else(|| self.damaged(&path, "is damaged, or was written by another release"))
-    }
-
-    /// The same, or `None` if it is damaged.
-    pub(crate) async fn read_intact_point(&self, name: &str) -> Result<Option<Point>> {
-        intact(self.read_point(name).await)
-    }
-
-    /// Writes a restore point. Never over another one: where two runs began in the same second, the
-    /// later one waits for the next.
-    pub async fn add_point(&self, point: &mut Point) -> Result<()> {
-        while !self.create_point(&point.name(), point.write()?).await? {
-            point.time += chrono::Duration::seconds(1);
-        }
-        Ok(())
-    }
-
     /// Returns false if the name is taken.
-    pub(crate) async fn create_point(&self, name: &str, text: String) -> Result<bool> {
-        let path = point_path(name);
+    pub(crate) async fn create(&self, path: &str, text: String) -> Result<bool> {
         match self
             .store
-            .put_opts(&self.path(&path), text.into(), PutMode::Create.into())
+            .put_opts(&self.path(path), text.into(), PutMode::Create.into())
             .await
         {
             Ok(_) => Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
             // Keys that may not overwrite.
             Err(object_store::Error::PermissionDenied { .. })
-                if self.written(name).await.is_ok() =>
+                if self.store.head(&self.path(path)).await.is_ok() =>
             {
                 Ok(false)
             }
@@ -380,18 +318,23 @@ impl Archive {
 
     /// The archives in the folders of this one, as somebody has them who begins one each day.
     pub async fn below(&self) -> Result<Vec<String>> {
-        let list = self.store.list_with_delimiter(Some(&self.root)).await;
+        let names = self.folders(&self.root).await?.into_iter();
+        Ok(names.map(|name| format!("{}/{name}", self.url)).collect())
+    }
+
+    pub(super) async fn folders(&self, parent: &Path) -> Result<Vec<String>> {
+        let list = self.store.list_with_delimiter(Some(parent)).await;
         let list = list
             .map_err(plain)
             .with_context(|| format!("{} cannot be listed", self.url))?;
         Ok(list
             .common_prefixes
             .iter()
-            .filter_map(|folder| Some(format!("{}/{}", self.url, folder.filename()?)))
+            .filter_map(|folder| folder.filename().map(str::to_owned))
             .collect())
     }
 
-    fn path(&self, path: &str) -> Path {
+    pub(super) fn path(&self, path: &str) -> Path {
         path.split('/').fold(self.root.clone(), Path::join)
     }
 }
@@ -415,7 +358,7 @@ pub(crate) fn parse_path(below: &str) -> Option<((&str, u32), u32, File)> {
 }
 
 /// The restore point in a file below [`POINTS`]. `None`: no backup wrote this file.
-fn point_name(below: &str) -> Option<&str> {
+pub(super) fn point_name(below: &str) -> Option<&str> {
     below
         .strip_suffix(".json")
         .filter(|name| crate::format::point::is_name(name))

@@ -18,8 +18,10 @@ use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Archive, LARGEST_FILE, detached, intact, sha256};
+use super::generations::{split_generation, with_generation};
 use crate::format::Record;
 use crate::format::avro::{self, Blocks};
+use crate::format::generation::Generation;
 use crate::format::point::RecordId;
 use crate::format::selection::Selection;
 
@@ -139,6 +141,7 @@ pub(crate) struct Extent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub backup: Option<String>,
+    pub generation: u32,
     pub first: Stamp,
     pub last: Stamp,
     pub compacted: bool,
@@ -148,6 +151,16 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    pub fn folder(&self) -> String {
+        let backup = self.backup.as_deref().unwrap_or(UNNAMED);
+        format!("{JOURNAL}/{}", with_generation(backup, self.generation))
+    }
+
+    fn counts_in(&self, generation: &Generation) -> bool {
+        generation.accepts(self.generation)
+            || generation.inherits_step(self.first) && generation.inherits_step(self.last)
+    }
+
     pub fn path(&self) -> String {
         let Self {
             first,
@@ -156,20 +169,22 @@ impl Entry {
             hash,
             ..
         } = self;
-        let backup = self.backup.as_deref().unwrap_or(UNNAMED);
+        let folder = self.folder();
         let kind = if self.compacted { "compacted" } else { "step" };
-        format!("{JOURNAL}/{backup}/{first}-{last}-{header}-{hash:032x}.{kind}")
+        format!("{folder}/{first}-{last}-{header}-{hash:032x}.{kind}")
     }
 
     /// `None`: no backup wrote this file.
     fn parse(below: &str, bytes: u64) -> Option<Self> {
-        let (backup, name) = below.split_once('/')?;
+        let (folder, name) = below.split_once('/')?;
+        let (backup, generation) = split_generation(folder);
         let [first, last, header, hash, kind] = name.split(['-', '.']).collect::<Vec<_>>()[..]
         else {
             return None;
         };
         let entry = Self {
             backup: (backup != UNNAMED).then(|| backup.to_owned()),
+            generation,
             first: first.parse().ok()?,
             last: last.parse().ok()?,
             compacted: kind == "compacted",
@@ -329,6 +344,7 @@ impl Body {
         steps: &[Step],
         compacted: bool,
     ) -> Result<Entry> {
+        let generation = archive.generation().await?.number;
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
         encoder.write_all(&serde_json::to_vec(steps)?)?;
         let header = Bytes::from(encoder.finish()?);
@@ -338,6 +354,7 @@ impl Body {
         );
         let entry = Entry {
             backup: backup.map(str::to_owned),
+            generation,
             first: stamps.clone().min().unwrap_or_default(),
             last: stamps.max().unwrap_or_default(),
             compacted,
@@ -353,14 +370,33 @@ impl Body {
     }
 }
 
-/// The files that are `wanted`, the oldest first.
+/// The files of the generation that are `wanted`, the oldest first.
 pub(crate) async fn list(archive: &Archive, wanted: impl Fn(&Entry) -> bool) -> Result<Vec<Entry>> {
+    let generation = archive.generation().await?;
+    let wanted = |entry: &Entry| entry.counts_in(&generation) && wanted(entry);
     let mut entries = Vec::new();
     let mut files = archive.list(JOURNAL);
     while let Some((path, meta)) = files.try_next().await? {
-        entries.extend(Entry::parse(&path, meta.size).filter(&wanted));
+        entries.extend(Entry::parse(&path, meta.size).filter(wanted));
     }
     entries.sort_unstable_by_key(|entry| (entry.first, Reverse(entry.last), entry.hash));
+    Ok(entries)
+}
+
+/// The files that are no part of the generation, the oldest first.
+pub(super) async fn left_out(archive: &Archive) -> Result<Vec<Entry>> {
+    let (generation, mut entries) = (archive.generation().await?, Vec::new());
+    let mut folders = archive.folders(&archive.path(JOURNAL)).await?;
+    folders.retain(|folder| !generation.accepts(split_generation(folder).1));
+    for folder in folders {
+        let path = format!("{JOURNAL}/{folder}");
+        let mut files = archive.list(&path);
+        while let Some((name, meta)) = files.try_next().await? {
+            let entry = Entry::parse(&format!("{folder}/{name}"), meta.size);
+            entries.extend(entry.filter(|entry| !entry.counts_in(&generation)));
+        }
+    }
+    entries.sort_unstable_by_key(|entry| entry.first);
     Ok(entries)
 }
 

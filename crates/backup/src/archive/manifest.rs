@@ -135,9 +135,7 @@ impl Manifest {
     pub async fn write(&mut self, archive: &Archive) -> Result<()> {
         loop {
             if let Some(reserved) = Announcement::naming(archive, self.point.time).await? {
-                let written = archive
-                    .create_point(&self.point.name(), point::seal(self)?)
-                    .await?;
+                let written = archive.create_point(&self.point.name(), self).await?;
                 reserved.withdraw(archive).await;
                 if written {
                     return Ok(());

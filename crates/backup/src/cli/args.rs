@@ -179,6 +179,9 @@ pub(super) struct PruneArgs {
     pub source: Source,
     #[command(flatten)]
     pub keep: Keep,
+    /// Only delete what the backup of a replaced broker uploaded after the rebuild. `list` names the generation
+    #[arg(long, value_name = "GENERATION", conflicts_with_all = ["keep_last", "keep_days"])]
+    pub superseded: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -195,6 +198,9 @@ pub(super) struct RestoreArgs {
     /// Replace a lost volume: skip the offsets of records that may be lost, and note that in the archive
     #[arg(long, conflicts_with_all = ["target", "rename", "dry_run"])]
     pub rebuild: bool,
+    /// Only restore what the backup of a replaced broker uploaded after the rebuild. `list` names the generation
+    #[arg(long, value_name = "GENERATION", conflicts_with_all = ["until", "rebuild"])]
+    pub superseded: Option<u32>,
     #[command(flatten)]
     pub choice: Choice,
     /// Call a topic otherwise

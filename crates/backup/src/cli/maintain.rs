@@ -12,6 +12,7 @@ use crate::archive::Archive;
 use crate::archive::journal;
 use crate::archive::manifest::Manifest;
 use crate::archive::missed::{Findings, is_id};
+use crate::archive::superseded::Superseded;
 use crate::format::point::{self, Partition, rfc3339};
 use crate::maintain::prune::Pruner;
 use crate::maintain::verify;
@@ -30,7 +31,7 @@ pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
         "POINT", "TOPICS", "RECORDS", "SIZE"
     );
     for place in &places {
-        let archive = Archive::open(place)?;
+        let archive = Archive::open(place)?.pin().await?;
         let protected = loss::protected(&archive).await?;
         for name in archive.points().await? {
             let Manifest { point, notes, .. } = Manifest::read(&archive, &name).await?;
@@ -55,6 +56,10 @@ pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
             if let Some((journal, line)) = describe_journal(&archive).await? {
                 newest["continuous"] = journal;
                 text += &line;
+            }
+            if let Some(late) = Superseded::report(&archive).await? {
+                write!(text, "\nSUPERSEDED: {late}")?;
+                newest["superseded"] = json!(late);
             }
             if unsaved.is_some() {
                 newest["missed"] = json!(unsaved);
@@ -128,7 +133,19 @@ pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
 
 pub(super) async fn prune(cli: &Cli, args: &PruneArgs, printer: &Printer) -> Result<()> {
     let archive = &Archive::open(&args.source.url)?;
-    cli.identity.check(archive).await?;
+    let generations = cli.identity.check(archive).await?;
+    let archive = &generations.enter(archive).await?;
+    if let Some(generation) = args.superseded {
+        let late = Superseded::of(archive, generation).await?;
+        ensure!(
+            generations.is_started(generations.current()),
+            "the late uploads are needed if the rebuild is abandoned: back up the rebuilt broker first"
+        );
+        late.delete(archive).await?;
+        let result = json!({ "deleted": late.points, "files": late.entries.len() });
+        let text = format!("the late uploads of generation {generation} are deleted");
+        return printer.result(&result, &text);
+    }
     let backup = cli.identity.backup_name.as_deref();
     let pruned = Pruner {
         archive,

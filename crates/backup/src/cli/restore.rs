@@ -15,6 +15,7 @@ use super::output::Printer;
 use crate::archive::Archive;
 use crate::archive::manifest::Manifest;
 use crate::archive::missed::Summary;
+use crate::archive::superseded::Superseded;
 use crate::broker::Broker;
 use crate::broker::access::Access;
 use crate::failure::short_list;
@@ -64,14 +65,6 @@ struct Written {
     left_out: Vec<String>,
 }
 
-/// What a restore has of the records up to a time.
-fn extent(until: &str, missed: Option<&Summary>) -> String {
-    match missed {
-        Some(missed) => format!("the records until {until}, EXCEPT {missed}"),
-        None => format!("all records of the restored topics until {until}"),
-    }
-}
-
 fn with_missed(mut result: Value, missed: Option<&Summary>) -> Value {
     if let Some(missed) = missed {
         result["missed"] = json!(missed);
@@ -94,9 +87,33 @@ impl Run<'_> {
             .or(self.args.point.as_deref().map(Moment::Point))
     }
 
+    fn is_newest(&self) -> bool {
+        self.moment().is_none() && self.args.superseded.is_none()
+    }
+
+    /// What a restore has of the records up to a time.
+    fn extent(&self, until: &str, missed: Option<&Summary>) -> String {
+        match (self.args.superseded, missed) {
+            (Some(generation), _) => format!("the late uploads of generation {generation}"),
+            (_, Some(missed)) => format!("the records until {until}, EXCEPT {missed}"),
+            _ => format!("all records of the restored topics until {until}"),
+        }
+    }
+
     async fn load(&self, default: Moment<'_>) -> Result<(Restorable, Chosen)> {
-        let source = Restorable::load(&self.archive, self.moment().unwrap_or(default)).await?;
-        if self.moment().is_none()
+        let source = match self.args.superseded {
+            Some(generation) => {
+                Restorable::superseded(&self.archive, generation, self.args.point.as_deref())
+                    .await?
+            }
+            None => Restorable::load(&self.archive, self.moment().unwrap_or(default)).await?,
+        };
+        if self.is_newest()
+            && let Some(late) = Superseded::report(&self.archive).await?
+        {
+            eprintln!("warning: {late}");
+        }
+        if self.is_newest()
             && let Some(before) = loss::protected(&self.archive).await?.last()
         {
             let cause = loss::cause(&self.archive, before).await?;
@@ -120,7 +137,10 @@ impl Run<'_> {
             "--dry-run is for a running broker: a volume is written only if it is empty"
         );
         let volume = Volume::open(folder, &args.broker_version)?;
-        let request = json!({ "source": args.source.url, "moment": self.moment(), "choice": args.choice, "rename": args.rename });
+        let mut request = json!({ "source": args.source.url, "moment": self.moment(), "choice": args.choice, "rename": args.rename });
+        if let Some(generation) = args.superseded {
+            request["superseded"] = json!(generation);
+        }
         let written = if let Some(written) = volume.resume(&request)? {
             written
         } else {
@@ -149,7 +169,7 @@ impl Run<'_> {
         let mut text = format!(
             "{} holds {records} records of {name}; the broker can start\nit has {}",
             folder.display(),
-            extent(until, missed.as_ref())
+            self.extent(until, missed.as_ref())
         );
         for (topic, config) in restored
             .config
@@ -188,7 +208,7 @@ impl Run<'_> {
             "{} holds {} records; the broker can start\nit has {}",
             folder.display(),
             rebuilt.records,
-            extent(&rebuilt.until, rebuilt.missed.as_ref())
+            self.extent(&rebuilt.until, rebuilt.missed.as_ref())
         );
         for Lost {
             topic,
@@ -260,7 +280,7 @@ impl Run<'_> {
         let mut broker = Broker::connect_with(address, &self.cli.access()).await?;
         let published = publish::restore_from(&mut broker, &source, &chosen, args.dry_run).await;
         let (source, published) = match published {
-            Err(error) if error.is::<Occupied>() && self.moment().is_none() => {
+            Err(error) if error.is::<Occupied>() && self.is_newest() => {
                 drop(source);
                 self.resume(&mut broker, &chosen).await?.ok_or(error)?
             }
@@ -282,7 +302,7 @@ impl Run<'_> {
         writeln!(
             text,
             "these are {}",
-            extent(&rfc3339(until), missed.as_ref())
+            self.extent(&rfc3339(until), missed.as_ref())
         )?;
         text += "Timestamps are new, and headers are lost: the broker's protocol cannot carry them";
         printer.result(&with_missed(json!(published), missed.as_ref()), &text)?;

@@ -13,6 +13,7 @@ use super::args::{Cli, CreateArgs, FollowArgs};
 use super::output::{Printer, deleted, losses, missed, size};
 use crate::archive::Archive;
 use crate::archive::missed::Findings;
+use crate::archive::superseded::Superseded;
 use crate::broker::Broker;
 use crate::failure;
 use crate::format::selection::Selection;
@@ -35,6 +36,7 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         ..Options::new(&args.save.choice, args.compress)
     };
     let Outcome {
+        ref archive,
         mut created,
         incomplete,
         left_out,
@@ -90,6 +92,9 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
     match pruned {
         Ok(pruned) => created.pruned = pruned,
         Err(error) => warnings.push(("notPruned", "NOT PRUNED", failure::describe(&error))),
+    }
+    if let Some(late) = Superseded::report(archive).await? {
+        warnings.push(("superseded", "SUPERSEDED", late));
     }
     if let Some(pruned) = &created.pruned {
         write!(text, "\n{}", deleted(pruned))?;

@@ -17,6 +17,9 @@ use super::record::Record;
 const BEGIN: &str = r#"{"format":1,"sha256":""#;
 const THEN: &str = r#"","point":"#;
 
+/// So many bytes at the start of the file tell its generation. No point is shorter.
+pub(crate) const HEAD: u64 = 128;
+
 const NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// Group, topic, partition, offset.
@@ -117,6 +120,32 @@ impl Point {
 pub(crate) fn seal(content: &impl Serialize) -> Result<String> {
     let text = serde_json::to_string(content)?;
     Ok(format!("{BEGIN}{}{THEN}{text}}}", sha256(text.as_bytes())))
+}
+
+/// The same with the generation that writes it, as the first field.
+pub(crate) fn seal_in(generation: u32, content: &impl Serialize) -> Result<String> {
+    #[derive(Serialize)]
+    struct Written<T> {
+        generation: u32,
+        #[serde(flatten)]
+        content: T,
+    }
+    match generation {
+        0 => seal(content),
+        _ => seal(&Written {
+            generation,
+            content,
+        }),
+    }
+}
+
+/// The generation in the [`HEAD`] of a file.
+pub(crate) fn generation(head: &[u8]) -> Option<u32> {
+    let (_, point) = std::str::from_utf8(head).ok()?.split_once(THEN)?;
+    match point.strip_prefix(r#"{"generation":"#) {
+        Some(rest) => rest.split_once(',')?.0.parse().ok(),
+        None => point.starts_with(r#"{"time":"#).then_some(0),
+    }
 }
 
 /// The inverse of [`seal`], if the file is as it was written.

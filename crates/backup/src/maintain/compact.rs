@@ -27,6 +27,9 @@ pub(crate) async fn compact(archive: &Archive, backup: Option<&str>) -> Result<(
         return Ok(());
     }
     let names = archive.points().await?;
+    if !archive.may_delete(&names).await? {
+        return Ok(());
+    }
     // After the names: a loss is marked before the next restore point is written.
     let markers = Markers::read(archive).await?;
     let (mut rest, mut previous) = (&entries[..], None::<Manifest>);

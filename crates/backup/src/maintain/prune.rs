@@ -10,11 +10,12 @@ use object_store::ObjectMeta;
 use serde::Serialize;
 
 use super::compact::compact;
+use crate::archive::generations::Generations;
 use crate::archive::journal::{self, Entry, Stamp};
 use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::Findings;
-use crate::archive::owner::Owner;
 use crate::archive::runs::{self, Announcement, LONGEST_RUN};
+use crate::archive::superseded::Superseded;
 use crate::archive::{Archive, DATA, Damaged, parse_path, point_path};
 use crate::format::point::{self, name};
 use crate::state::loss::{self, Markers};
@@ -114,7 +115,7 @@ type Files = BTreeMap<String, ObjectMeta>;
 
 impl Pruner<'_> {
     pub async fn prune(&self) -> Result<Pruned> {
-        let archive = self.archive;
+        let archive = &self.archive.pin().await?;
         ensure!(
             self.keep.is_given(),
             "say what is kept, with --keep-last N, --keep-days D or both"
@@ -122,6 +123,15 @@ impl Pruner<'_> {
         compact(archive, self.backup).await?;
         // Before the files, so that all files of these restore points are listed.
         let names = archive.points().await?;
+        if !archive.may_delete(&names).await? {
+            eprintln!(
+                "warning: nothing is pruned after a rebuild until the rebuilt broker is backed up, or the old one has been for three days"
+            );
+            return Ok(Pruned {
+                kept: names.into_iter().rev().collect(),
+                ..Pruned::default()
+            });
+        }
         let mut files: Files = archive
             .list(DATA)
             .try_filter(|(path, _)| std::future::ready(parse_path(path).is_some()))
@@ -185,7 +195,7 @@ impl Pruner<'_> {
         markers: &Markers,
         entries: &[Entry],
     ) -> Result<Pruned> {
-        let owned_since = Owner::of(self.archive).await?.map(|owner| owner.since);
+        let owned_since = Generations::list(self.archive).await?.owned_since();
         let knows_all = owned_since.is_some_and(|since| Utc::now() - since > ALL_SCHEDULES_KNOWN);
         let mut pruned = Pruned::default();
         let mut has_whole = false;
@@ -289,9 +299,12 @@ async fn list(archive: &Archive, names: &[String], files: &Files) -> Result<Vec<
     Ok(points)
 }
 
-/// Removes from `files` those that the restore points name.
+/// Removes from `files` those that these restore points name, or superseded ones.
 async fn spare(archive: &Archive, points: &[String], files: &mut Files) -> Result<()> {
-    for name in points {
+    let late = Superseded::list(archive).await?.into_values();
+    let mut names: Vec<_> = late.flat_map(|late| late.points).collect();
+    names.extend_from_slice(points);
+    for name in &names {
         match Manifest::read(archive, name).await {
             // A concurrent run has pruned it.
             Err(error) if error.is::<Damaged>() && !archive.points().await?.contains(name) => {}

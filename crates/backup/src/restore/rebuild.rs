@@ -13,8 +13,9 @@ use rivven_fsm::cluster::canary;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::missed;
 use super::volume::Volume;
+use super::{fence, missed};
+use crate::archive::generations::Generations;
 use crate::archive::journal::{self, Change};
 use crate::archive::manifest::Notes;
 use crate::archive::missed::Summary;
@@ -23,6 +24,7 @@ use crate::archive::upload::{Draft, Encoding, Uploads};
 use crate::archive::{Archive, Epochs};
 use crate::failure::{Blocked, short_list};
 use crate::format::Record;
+use crate::format::generation::{BRIDGE_KEY, Gap};
 use crate::format::point::{Partition, Point, rfc3339};
 use crate::format::selection::Selection;
 use crate::format::topics::{Choice, Chosen, choose};
@@ -38,7 +40,6 @@ const LARGEST_GAP: u64 = 1_000_000_000;
 /// A consumer crosses a gap only within one segment, which spans at most 2³² offsets and needs room for
 /// new records. A longer way needs a visible record in between.
 const LONGEST_JUMP: u64 = 4_000_000_000;
-const BRIDGE_KEY: &str = "rivven.restored";
 /// The termination message of a container takes 4 KiB.
 const LISTED_BYTES: usize = 2800;
 
@@ -94,7 +95,7 @@ pub(crate) async fn rebuild(
     (folder, version): (&Path, &str),
 ) -> Result<Rebuilt> {
     archive.some_points().await?;
-    identity.claim(archive).await?;
+    let generations = identity.claim(archive).await?;
     let volume = Volume::open(folder, version)?;
     let request = json!({ "rebuild": moment, "choice": choice });
     if let Some(rebuilt) = volume.resume(&request)? {
@@ -114,6 +115,8 @@ pub(crate) async fn rebuild(
         return Err(Blocked::UnconfirmedLoss(message).into());
     }
     let choice = &Selection::with_checkpoints(choice);
+    let mut generation = fence::next_generation(archive, &generations).await?;
+    let archive = &archive.in_generation(generation.clone());
     let mut source = Restorable::load(archive, moment).await?;
     let (point, until) = (source.name.clone(), source.state.complete_until(choice));
     let missed = missed::of_restore(archive, &source.state, |topic| choice.has(topic)).await?;
@@ -121,29 +124,20 @@ pub(crate) async fn rebuild(
         .backup_name
         .clone()
         .or_else(|| source.state.bases.first()?.notes.backup.clone());
-    let highest = match moment {
-        Moment::Newest => HashMap::new(),
-        _ => highest_offsets(archive, &source).await?,
-    };
-    let mut lost = Vec::new();
-    for ((topic, partition), history) in source.state.partitions() {
-        let known_until = source.state.until_of(topic).max(source.state.rebuilt);
-        let gap = gap_since(known_until.unwrap_or_default());
-        let open_gap = history.gaps.last().filter(|gap| gap.end == history.end);
-        let highest = highest
-            .get(&(topic.to_owned(), partition))
-            .map_or(history.end, |end| history.end.max(*end));
-        let (from, to) = (
-            open_gap.map_or(history.end, |gap| gap.start),
-            highest.saturating_add(gap),
-        );
-        lost.push(Lost {
-            topic: topic.to_owned(),
-            partition,
-            from,
-            to,
-        });
+    let mut lost = lost_offsets(archive, &generations, &source, moment).await?;
+    // A rebuild that cannot succeed must not supersede a backup.
+    select(source.outline(), choice)?;
+    for lost in lost.iter().filter(|lost| choice.has(&lost.topic)) {
+        let history = source.state.partition((&lost.topic, lost.partition));
+        let gap = Gap {
+            last: history.and_then(|it| it.last),
+            from: lost.from,
+            to: lost.to,
+        };
+        let gaps = generation.gaps.entry(lost.topic.clone()).or_default();
+        gaps.insert(lost.partition, gap);
     }
+    Generations::begin(archive, &generation).await?;
     if moment != Moment::Newest {
         make_newest(archive, &source, backup.clone()).await?;
         source = Restorable::load(archive, Moment::Newest).await?;
@@ -163,11 +157,6 @@ pub(crate) async fn rebuild(
         )
         .await?;
 
-    // A backup that began before the loss may have ended just now, with more records.
-    if archive.find(None).await? != source.name {
-        source = Restorable::load(archive, Moment::Newest).await?;
-    }
-
     let chosen = select(source.outline(), choice)?;
     lost.retain(|lost| choice.has(&lost.topic));
     let rebuilt = Rebuilt {
@@ -183,6 +172,48 @@ pub(crate) async fn rebuild(
 }
 
 const CHANGED: &str = "another run changed the archive during the rebuild: run it again";
+
+/// The offsets to skip in each partition.
+async fn lost_offsets(
+    archive: &Archive,
+    generations: &Generations,
+    source: &Restorable,
+    moment: Moment<'_>,
+) -> Result<Vec<Lost>> {
+    let mut highest = match moment {
+        Moment::Newest => HashMap::new(),
+        _ => highest_offsets(archive, source).await?,
+    };
+    // A broker may have run on the volume of a rebuild that seemed abandoned.
+    for number in generations.pending() {
+        for (topic, gaps) in generations.read(archive, number).await?.gaps {
+            for (partition, gap) in gaps {
+                let end = highest.entry((topic.clone(), partition)).or_default();
+                *end = gap.to.max(*end);
+            }
+        }
+    }
+    let mut lost = Vec::new();
+    for ((topic, partition), history) in source.state.partitions() {
+        let known_until = source.state.until_of(topic).max(source.state.rebuilt);
+        let gap = gap_since(known_until.unwrap_or_default());
+        let open_gap = history.gaps.last().filter(|gap| gap.end == history.end);
+        let highest = highest
+            .get(&(topic.to_owned(), partition))
+            .map_or(history.end, |end| history.end.max(*end));
+        let (from, to) = (
+            open_gap.map_or(history.end, |gap| gap.start),
+            highest.saturating_add(gap),
+        );
+        lost.push(Lost {
+            topic: topic.to_owned(),
+            partition,
+            from,
+            to,
+        });
+    }
+    Ok(lost)
+}
 
 fn select(mut outline: Point, choice: &Selection) -> Result<Chosen> {
     // A cluster without topics needs a volume too.

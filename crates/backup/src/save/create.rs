@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use crate::archive::journal::{self, Change};
+use super::admission;
 use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
@@ -111,6 +111,8 @@ impl<'a> Options<'a> {
 }
 
 pub(crate) struct Outcome {
+    /// In the generation of the restore point.
+    pub archive: Archive,
     pub created: Created,
     /// What is missing, and another run could not save either.
     pub incomplete: Vec<String>,
@@ -127,6 +129,8 @@ pub(crate) async fn run(
         identity.claim(archive).await?;
     }
     for number in 1..=ATTEMPTS {
+        let choice = Selection::with_checkpoints(options.choice);
+        let archive = &admission::enter(archive, broker, &choice).await?;
         match attempt(broker, archive, options).await {
             Ok(Some(outcome)) => return Ok(outcome),
             Err(error) if !error.is::<Damaged>() || number == ATTEMPTS => return Err(error),
@@ -153,6 +157,10 @@ async fn attempt(
     let choice = &Selection::with_checkpoints(choice);
     let points = archive.points().await?;
     let saved = State::newest(archive).await?;
+    // The records of a later generation would look lost.
+    if !archive.is_current().await? {
+        return Ok(None);
+    }
     let being_deleted = runs::being_deleted(archive).await?;
     let mut stored = archive.files().await?;
     let mut manifest = saved.successor(Notes {
@@ -170,6 +178,7 @@ async fn attempt(
     let live = Live::read(broker, choice, saved.topics.keys().collect()).await?;
     manifest.notes.unselected = Some(live.unselected(choice));
 
+    admission::refuse_replaced(archive, identity, broker, (&saved, &live)).await?;
     let mut losses = loss::find(broker, &saved, &live).await?;
     // Another schedule reports on its own topics.
     losses.retain(|loss| saved.bases.len() == 1 || choice.has(&loss.topic));
@@ -243,18 +252,16 @@ async fn attempt(
         identity.check(archive).await?;
     }
     // A run that outlasted a rebuild knows nothing of its gaps, and may have records from within them.
-    let mut is_rebuilt = false;
-    journal::changes_after(archive, saved.newest, |_, change| {
-        is_rebuilt |= matches!(change, Change::Gap { .. });
-    })
-    .await?;
-    if is_rebuilt {
+    if !archive.is_current().await? {
         return Ok(None);
     }
     // Before the restore point, which would hide them from the next run.
     note_missed(archive, (&saved, &losses), &live, &run.expired).await?;
     manifest.notes.expired = run.expired;
-    if !manifest.commit(archive).await? || !manifest.is_in_order(archive, &points).await? {
+    if !manifest.commit(archive).await?
+        || !manifest.is_in_order(archive, &points).await?
+        || !archive.is_current().await?
+    {
         return Ok(None);
     }
     let mut created = summary(&manifest, run.new_records);
@@ -267,6 +274,7 @@ async fn attempt(
                 .is_some_and(|base| base.notes.backup != manifest.notes.backup)
     };
     Ok(Some(Outcome {
+        archive: archive.clone(),
         created,
         left_out: left_out.filter(|name| !has_other_schedule(name)).collect(),
         incomplete: run.incomplete,

@@ -1,4 +1,5 @@
 //! Adds the records of a broker to an archive: once, or continuously.
 
+mod admission;
 pub mod create;
 pub(crate) mod follow;

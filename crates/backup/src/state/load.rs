@@ -8,7 +8,7 @@ use futures::StreamExt;
 
 use super::history::History;
 use super::replay::State;
-use crate::archive::journal::{self, Entry};
+use crate::archive::journal::{self, Change, Entry};
 use crate::archive::manifest::Manifest;
 use crate::archive::{Archive, Damaged};
 use crate::format::point;
@@ -23,12 +23,40 @@ impl State {
         Ok(Self::load(archive, None, false).await?.0)
     }
 
+    /// Only the records in these files, without a restore point before them.
+    pub(super) async fn of_journal(archive: &Archive, entries: &[Entry]) -> Result<Self> {
+        let mut state = Self::default();
+        let mut headers = journal::steps(archive, entries);
+        for (position, entry) in (0..).zip(entries) {
+            for mut step in headers.next().await.transpose()?.unwrap_or_default() {
+                for changes in step.topics.values_mut() {
+                    changes.retain(|it| matches!(it, Change::Topic { .. } | Change::Records(_)));
+                    for change in changes {
+                        if let Change::Records(chunk) = change {
+                            // The records before it need not be there.
+                            chunk.from = 0;
+                        }
+                    }
+                }
+                state.apply(archive, (entry, Some(position)), &step).await?;
+            }
+        }
+        for (_, history) in state.partitions_mut() {
+            if !history.pieces.is_empty() {
+                let first = history.read(archive, entries, 0).await?;
+                history.start = first.first().map_or(0, |record| record.offset);
+            }
+        }
+        Ok(state)
+    }
+
     /// Also returns the files that were replayed. Only a `readable` state notes where each record is.
     pub(super) async fn load(
         archive: &Archive,
         wanted: Option<DateTime<Utc>>,
         readable: bool,
     ) -> Result<(Self, Vec<Entry>)> {
+        let archive = &archive.pin().await?;
         let mut names = archive.points().await?;
         loop {
             let loaded = Self::load_from(archive, &names, wanted, readable).await;

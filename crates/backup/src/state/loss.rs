@@ -13,9 +13,9 @@ use rivven_fsm::cluster::canary;
 use rivven_fsm::connect::topics::is_checkpoint;
 
 use super::replay::State;
-use crate::archive::Archive;
 use crate::archive::manifest::Manifest;
 use crate::archive::owner::Identity;
+use crate::archive::{Archive, BARRIER, point_path};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
 use crate::failure::one_line;
@@ -260,6 +260,14 @@ pub(crate) async fn protect_topics(
         }
     }
     Ok(())
+}
+
+/// Keeps releases that know no generations from deleting files, even a run that has checked the
+/// owner already. They neither compact nor prune beside a protected restore point that they cannot read.
+pub(crate) async fn stop_earlier_releases(archive: &Archive) -> Result<()> {
+    let text = "this is no loss: a newer release of rivven-backup has rebuilt the broker, and keeps earlier ones from pruning";
+    mark(archive, BARRIER, LOST, text).await?;
+    archive.put(&point_path(BARRIER), text.into()).await
 }
 
 /// What was lost between two restore points. Fewer records or topics alone are no loss: records

@@ -10,6 +10,7 @@ use super::replay::{Base, SavedTopic, State};
 use crate::archive::Archive;
 use crate::archive::journal::{self, Entry, Step};
 use crate::archive::manifest::Manifest;
+use crate::archive::superseded::Superseded;
 use crate::format::Record;
 use crate::format::point::{Partition, Point, Topic, rfc3339};
 use crate::format::topics::Chosen;
@@ -81,6 +82,43 @@ impl Restorable {
             }
             history.trim(archive, of, &entries).await?;
         }
+        Ok(Self {
+            name,
+            state,
+            archive: archive.clone(),
+            entries,
+        })
+    }
+
+    /// The late uploads of a generation: the records in its journal, or else a restore point.
+    pub async fn superseded(
+        archive: &Archive,
+        generation: u32,
+        point: Option<&str>,
+    ) -> Result<Self> {
+        let Superseded { points, entries } = Superseded::of(archive, generation).await?;
+        let newest = points
+            .last()
+            .filter(|_| !entries.iter().any(Entry::has_records));
+        let (name, state) = if let Some(name) = point.or(newest.map(String::as_str)) {
+            ensure!(
+                points.iter().any(|late| late == name),
+                "{name} is none of the late restore points of generation {generation}: [{}]",
+                points.join(", ")
+            );
+            let mut state = State::default();
+            state.add_point(Manifest::read(archive, name).await?);
+            (name.to_owned(), state)
+        } else {
+            if let Some(newest) = points.last() {
+                eprintln!("warning: `--point {newest}` may have further late records");
+            }
+            let state = State::of_journal(archive, &entries).await?;
+            if let Some(why) = state.hole() {
+                eprintln!("warning: {why}");
+            }
+            (format!("generation {generation}"), state)
+        };
         Ok(Self {
             name,
             state,

@@ -18,6 +18,7 @@ mod earlier;
 mod encrypted;
 mod expired;
 mod files;
+mod generations;
 mod limited;
 mod losses;
 mod made;

@@ -12,7 +12,7 @@ use crate::continuous::followed_shop;
 use crate::made::{add, orders, record, records};
 
 /// The offsets that a consumer of orders gets from an offset on.
-async fn consumed(broker: &Released, mut at: u64) -> Vec<u64> {
+pub async fn consumed(broker: &Released, mut at: u64) -> Vec<u64> {
     let (mut client, mut offsets) = (broker.client().await, Vec::new());
     loop {
         let page = client.consume("orders", 0, at, 2).await.unwrap();
@@ -24,7 +24,7 @@ async fn consumed(broker: &Released, mut at: u64) -> Vec<u64> {
     }
 }
 
-async fn assert_backups_continue(site: &Site, broker: &Released) {
+pub async fn assert_backups_continue(site: &Site, broker: &Released) {
     let status = site.follow(&broker.address, 1).await.caught_up().await;
     assert!(
         status["diverged"].is_null() && status["error"].is_null(),

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use chrono::Utc;
 use rivven_broker_client::Denied;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::status::{Status, report};
+use super::status::{Reporter, Status, report};
 use crate::archive::Archive;
 use crate::archive::journal::{self, Change};
 use crate::archive::missed::{Findings, Missed};
@@ -21,6 +21,7 @@ use crate::broker::reader::Reader;
 use crate::broker::{Broker, Refused};
 use crate::failure;
 use crate::format::selection::Selection;
+use crate::save::admission;
 use crate::save::create::{self, Options};
 use crate::state::changes::Changes;
 use crate::state::loss;
@@ -30,6 +31,7 @@ use crate::state::{History, State};
 const ROUNDS_PER_CHECK: u32 = 6;
 /// Each group takes a request, so very many are not read in every round.
 const GROUPS_PER_SECOND: u64 = 100;
+const SUPERSEDED: &str = "a rebuild has replaced this broker, so restores leave out its new records: stop the broker, or restart this follower if the rebuild was abandoned";
 
 pub(crate) struct Settings {
     pub broker: String,
@@ -44,6 +46,10 @@ pub(crate) struct Follower {
     settings: Settings,
     status: watch::Sender<Status>,
     archive: Option<Archive>,
+    /// That of `archive` and `saved`.
+    generation: Option<u32>,
+    /// A rebuild has replaced the broker. Its records are still uploaded, for a person to recover.
+    is_superseded: bool,
     /// Dropped after any failure. As long as a connection stays open, the broker is the same.
     broker: Option<Broker>,
     saved: State,
@@ -71,6 +77,8 @@ impl Follower {
             settings,
             status,
             archive: None,
+            generation: None,
+            is_superseded: false,
             broker: None,
             saved: State::default(),
             points: Vec::new(),
@@ -110,7 +118,6 @@ impl Follower {
     async fn try_round(&mut self) -> Result<bool> {
         // First, and without the broker: this may be the only copy of these records.
         self.upload().await?;
-        let archive = self.archive()?;
         let mut broker = self.broker.take();
         if let Some(open) = &mut broker
             && open.ping().await.is_err()
@@ -118,19 +125,21 @@ impl Follower {
             broker = None;
         }
         self.rounds = (self.rounds + 1) % ROUNDS_PER_CHECK;
-        if broker.is_none() || self.rounds == 0 {
-            self.check(&archive).await?;
+        if broker.is_none() || self.rounds == 0 || self.is_superseded {
+            self.check(&mut broker).await?;
         }
         let mut broker = match broker {
             Some(broker) => broker,
-            None => self.connect(&archive).await?,
+            None => self.connect().await?,
         };
+        let archive = self.archive()?;
         let read = self.read(&archive, &mut broker).await;
         // Also if the broker has failed, but not twice if the store has.
         if !self.changes.is_sealed() {
             self.upload().await?;
         }
         self.broker = read.is_ok().then_some(broker);
+        ensure!(!self.is_superseded, SUPERSEDED);
         read
     }
 
@@ -142,36 +151,44 @@ impl Follower {
         Ok(self.archive.insert(archive).clone())
     }
 
-    /// Looks for a new owner, new restore points, and confirmed losses.
-    async fn check(&mut self, archive: &Archive) -> Result<()> {
-        self.settings.identity.claim(archive).await?;
+    /// Looks for a new owner or generation, new restore points, and confirmed losses. Drops the
+    /// connection if its broker must be admitted again.
+    async fn check(&mut self, broker: &mut Option<Broker>) -> Result<()> {
+        let archive = self.archive()?;
+        let all = self.settings.identity.claim(&archive).await?;
+        self.is_superseded =
+            broker.is_some() && self.generation.is_some_and(|it| all.supersedes(it));
+        if self.is_superseded {
+            return Ok(());
+        }
+        if self.generation != Some(all.current()) {
+            *broker = None;
+        }
+        // Also in the same generation, which may have to leave out an abandoned one by now.
+        let archive = &self.enter(all.enter(&archive).await?).await?;
         if archive.points().await? != self.points {
             self.load(archive).await?;
         }
-        self.report_loss(archive).await
+        self.reporter(archive).all().await
     }
 
-    async fn report_loss(&self, archive: &Archive) -> Result<()> {
-        loss::confirm_all(archive, &self.settings.confirm_loss).await?;
-        let loss = loss::unconfirmed(archive).await?;
-        self.status
-            .send_modify(|status| report("diverged", &mut status.diverged, loss));
-        self.report_missed(archive).await
+    /// Goes on in the generation of this archive.
+    async fn enter(&mut self, archive: Archive) -> Result<Archive> {
+        let generation = Some(archive.generation().await?.number);
+        if generation != self.generation {
+            self.load(&archive).await?;
+            self.generation = generation;
+            self.read_to.clear();
+        }
+        Ok(self.archive.insert(archive).clone())
     }
 
-    async fn report_missed(&self, archive: &Archive) -> Result<()> {
-        let mut findings = Findings::list(archive).await?;
-        findings.confirm_all(&self.settings.confirm_loss).await?;
-        let missed = findings.summary().await?;
-        self.status.send_modify(|status| {
-            if let Some(new) = missed.as_ref().filter(|it| it.records > 0)
-                && status.missed != missed
-            {
-                eprintln!("missed: {new}");
-            }
-            status.missed = missed;
-        });
-        Ok(())
+    fn reporter<'a>(&'a self, archive: &'a Archive) -> Reporter<'a> {
+        Reporter {
+            archive,
+            status: &self.status,
+            confirm_loss: &self.settings.confirm_loss,
+        }
     }
 
     /// Whether another run has added to the journal since `saved` was loaded.
@@ -182,7 +199,10 @@ impl Follower {
 
     async fn load(&mut self, archive: &Archive) -> Result<()> {
         let points = archive.points().await?;
-        self.saved = State::newest(archive).await?;
+        let saved = State::newest(archive).await?;
+        // The records of a later generation would look lost.
+        ensure!(archive.is_current().await?, SUPERSEDED);
+        self.saved = saved;
         (self.points, self.is_compared) = (points, false);
         if let Some(why) = &self.saved.broken {
             eprintln!("warning: {why}; what the broker still has is saved again");
@@ -191,13 +211,20 @@ impl Follower {
         Ok(())
     }
 
-    async fn connect(&mut self, archive: &Archive) -> Result<Broker> {
+    async fn connect(&mut self) -> Result<Broker> {
         self.is_compared = false;
         let mut broker = Broker::connect_with(&self.settings.broker, &self.settings.access)
             .await?
             .without_retries();
         if let Some(warning) = live::hidden(&mut broker, &self.settings.choice).await? {
             eprintln!("warning: {warning}");
+        }
+        let admitted =
+            admission::enter(&self.archive()?, &mut broker, &self.settings.choice).await?;
+        let checked = self.generation;
+        let archive = &self.enter(admitted).await?;
+        if self.generation != checked {
+            self.reporter(archive).all().await?;
         }
         // A rebuild may have added to the journal while the broker was away.
         if self.has_journal_grown(archive).await? {
@@ -307,6 +334,10 @@ impl Follower {
     /// Reads the bounds, and begins a new epoch in the partitions whose records the broker has lost.
     async fn compare(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Live> {
         let live = self.live(broker).await?;
+        if !self.is_compared {
+            let identity = Some(&self.settings.identity);
+            admission::refuse_replaced(archive, identity, broker, (&self.saved, &live)).await?;
+        }
         let has_shrunk = self.saved.partitions().any(|(of, history)| {
             // A deleted topic counts too: it is a loss if no other one with records is left.
             self.settings.choice.has(of.0) && live.bounds(of).unwrap_or_default().1 < history.next()
@@ -328,7 +359,7 @@ impl Follower {
         )
         .await?;
         loss::protect(archive, &self.saved, &losses).await?;
-        self.report_loss(archive).await?;
+        self.reporter(archive).all().await?;
         for loss in losses {
             // What the new epoch has lost before its first record is part of this loss.
             let (start, _) = live
@@ -398,11 +429,11 @@ impl Follower {
         self.changes.seal(&self.saved);
         let (archive, identity) = (self.archive()?, &self.settings.identity);
         // After a hand-over, these records would be taken for those of the new owner.
-        identity.claim(&archive).await?;
+        self.is_superseded = self.generation != Some(identity.claim(&archive).await?.current());
         if !self.missed.is_empty() {
             Findings::note(&archive, &self.missed).await?;
             self.missed.clear();
-            self.report_missed(&archive).await?;
+            self.reporter(&archive).missed().await?;
         }
         self.is_unfinished = self.changes.step.complete.is_none();
         let entry = self

@@ -1,11 +1,16 @@
 //! What the follower reports on itself.
 
+use anyhow::Result;
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::archive::missed::Summary;
+use crate::archive::Archive;
+use crate::archive::missed::{Findings, Summary};
+use crate::archive::superseded::Superseded;
 use crate::format::point::rfc3339;
+use crate::state::loss;
 
 pub(crate) struct Status {
     pub(super) recoverable_until: Option<DateTime<Utc>>,
@@ -13,6 +18,7 @@ pub(crate) struct Status {
     pub(super) caught_up: Instant,
     pub(super) error: Option<String>,
     pub(super) diverged: Option<String>,
+    pub(super) superseded: Option<String>,
     pub(super) missed: Option<Summary>,
     /// The topics that the broker has and the archive does not.
     pub(super) left_out: Option<String>,
@@ -25,6 +31,7 @@ impl Status {
             caught_up: Instant::now(),
             error: None,
             diverged: None,
+            superseded: None,
             missed: None,
             left_out: None,
         }
@@ -38,9 +45,45 @@ impl Status {
             "behindSeconds": self.caught_up.elapsed().as_secs(),
             "error": self.error,
             "diverged": self.diverged,
+            "superseded": self.superseded,
             "missed": self.missed,
             "leftOut": self.left_out,
         })
+    }
+}
+
+/// Puts into the status what the archive notes, except for the losses that a person has confirmed.
+pub(super) struct Reporter<'a> {
+    pub archive: &'a Archive,
+    pub status: &'a watch::Sender<Status>,
+    pub confirm_loss: &'a [String],
+}
+
+impl Reporter<'_> {
+    pub async fn all(&self) -> Result<()> {
+        loss::confirm_all(self.archive, self.confirm_loss).await?;
+        let loss = loss::unconfirmed(self.archive).await?;
+        let late = Superseded::report(self.archive).await?;
+        self.status.send_modify(|status| {
+            report("diverged", &mut status.diverged, loss);
+            report("superseded", &mut status.superseded, late);
+        });
+        self.missed().await
+    }
+
+    pub async fn missed(&self) -> Result<()> {
+        let mut findings = Findings::list(self.archive).await?;
+        findings.confirm_all(self.confirm_loss).await?;
+        let missed = findings.summary().await?;
+        self.status.send_modify(|status| {
+            if let Some(new) = missed.as_ref().filter(|it| it.records > 0)
+                && status.missed != missed
+            {
+                eprintln!("missed: {new}");
+            }
+            status.missed = missed;
+        });
+        Ok(())
     }
 }
 

@@ -1,0 +1,142 @@
+//! Lists, reads and writes the restore points of a generation.
+
+use anyhow::{Context, Result, ensure};
+use chrono::DateTime;
+use futures::TryStreamExt;
+use futures::future::try_join_all;
+use object_store::ObjectMeta;
+use serde::Serialize;
+
+use super::files::{Archive, POINTS, intact, point_name, point_path};
+use crate::format::point::{self, Point};
+
+/// No restore point, but a file in the place of one that keeps earlier releases from pruning.
+pub(crate) const BARRIER: &str = "19700101T000000Z";
+const READ_AT_ONCE: usize = 32;
+
+/// Names of restore points, the oldest first.
+#[derive(Default)]
+pub(super) struct Listing {
+    own: Vec<String>,
+    /// Each with the generation that wrote it.
+    pub left_out: Vec<(String, u32)>,
+}
+
+impl Archive {
+    /// The names of all restore points, the oldest first. Those that the backup of a replaced broker
+    /// wrote after the rebuild are left out.
+    pub async fn points(&self) -> Result<Vec<String>> {
+        Ok(self.list_points().await?.own)
+    }
+
+    pub(super) async fn list_points(&self) -> Result<Listing> {
+        let files: Vec<_> = self.list(POINTS).try_collect().await?;
+        let generation = self.generation().await?;
+        let (mut listing, mut others) = (Listing::default(), Vec::new());
+        for (path, meta) in files {
+            match point_name(&path) {
+                None | Some(BARRIER) => {}
+                Some(name) if generation.inherits_point(name) => listing.own.push(name.to_owned()),
+                Some(name) => others.push((name.to_owned(), meta)),
+            }
+        }
+        for batch in others.chunks(READ_AT_ONCE) {
+            let writers = try_join_all(batch.iter().map(|(name, meta)| self.writer(name, meta)));
+            for ((name, _), writer) in batch.iter().zip(writers.await?) {
+                match writer.filter(|writer| !generation.accepts(*writer)) {
+                    Some(writer) => listing.left_out.push((name.clone(), writer)),
+                    None => listing.own.push(name.clone()),
+                }
+            }
+        }
+        listing.own.sort();
+        listing.left_out.sort();
+        Ok(listing)
+    }
+
+    /// The generation that wrote a restore point. `None`: it is damaged, which its reader reports.
+    async fn writer(&self, name: &str, meta: &ObjectMeta) -> Result<Option<u32>> {
+        let key = (name.to_owned(), meta.last_modified);
+        let known = self.writers.lock().await.get(&key).copied();
+        if known.is_some() || meta.size < point::HEAD {
+            return Ok(known);
+        }
+        let head = self
+            .get_range(&point_path(name), Some(0..point::HEAD))
+            .await;
+        let writer = intact(head)?.and_then(|head| point::generation(&head));
+        self.writers.lock().await.extend(writer.map(|it| (key, it)));
+        Ok(writer)
+    }
+
+    /// The same, but it is an error if there is none.
+    pub(crate) async fn some_points(&self) -> Result<Vec<String>> {
+        let names = self.points().await?;
+        ensure!(
+            !names.is_empty(),
+            "{} holds no restore point: look for the right place with `rivven-backup list --source`",
+            self.url
+        );
+        Ok(names)
+    }
+
+    /// The restore point of this name, or the newest one at or before this time, or the newest of all.
+    pub async fn find(&self, wanted: Option<&str>) -> Result<String> {
+        let mut names = self.some_points().await?;
+        names.reverse();
+        let Some(wanted) = wanted else {
+            return Ok(names.swap_remove(0));
+        };
+        let found = match DateTime::parse_from_rfc3339(wanted) {
+            Ok(time) => names.iter().find(|name| **name <= point::name(time.into())),
+            Err(_) => names.iter().find(|name| *name == wanted),
+        };
+        found.cloned().with_context(|| {
+            format!(
+                "{} has no restore point {wanted}; it has {}",
+                self.url,
+                names.join(", ")
+            )
+        })
+    }
+
+    /// The restore point of this name or time; without one, the newest.
+    pub async fn point(&self, wanted: Option<&str>) -> Result<Point> {
+        self.read_point(&self.find(wanted).await?).await
+    }
+
+    /// A restore point that was listed.
+    pub async fn read_point(&self, name: &str) -> Result<Point> {
+        self.parse_point(name, Point::read).await
+    }
+
+    pub(crate) async fn parse_point<T>(
+        &self,
+        name: &str,
+        parse: fn(&[u8]) -> Option<T>,
+    ) -> Result<T> {
+        let path = point_path(name);
+        parse(&self.get(&path).await?)
+            .ok_or_else(|| self.damaged(&path, "is damaged, or was written by another release"))
+    }
+
+    /// The same, or `None` if it is damaged.
+    pub(crate) async fn read_intact_point(&self, name: &str) -> Result<Option<Point>> {
+        intact(self.read_point(name).await)
+    }
+
+    /// Writes a restore point. Never over another one: where two runs began in the same second, the
+    /// later one waits for the next.
+    pub async fn add_point(&self, point: &mut Point) -> Result<()> {
+        while !self.create_point(&point.name(), point).await? {
+            point.time += chrono::Duration::seconds(1);
+        }
+        Ok(())
+    }
+
+    /// Returns false if the name is taken.
+    pub(super) async fn create_point(&self, name: &str, content: &impl Serialize) -> Result<bool> {
+        let text = point::seal_in(self.generation().await?.number, content)?;
+        self.create(&point_path(name), text).await
+    }
+}

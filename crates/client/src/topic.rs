@@ -2,9 +2,15 @@
 
 use std::fmt;
 
-/// Names of the broker's own directories: it accepts them as topics and mixes the files (observed
+/// Names of the broker's own files: it accepts them as topics and mixes the two (observed
 /// on 0.0.22).
-const RESERVED: [&str; 3] = ["wal", "raft", "offsets"];
+const RESERVED: [&str; 5] = [
+    "wal",
+    "raft",
+    "offsets",
+    "topic_metadata.json",
+    "topic_metadata.json.tmp",
+];
 /// Longest name in characters.
 const NAME_LIMIT: usize = 255;
 
@@ -37,7 +43,7 @@ pub fn check_name(topic: &str) -> Result<(), String> {
     }
     if RESERVED.contains(&topic) {
         return Err(format!(
-            "{topic:?} is reserved for a directory of the broker; choose another name"
+            "{topic:?} is reserved for the files of the broker; choose another name"
         ));
     }
     if topic.is_empty() || topic.len() > NAME_LIMIT || !topic.chars().all(is_name_character) {

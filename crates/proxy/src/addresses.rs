@@ -8,6 +8,8 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 
+use crate::budget::Budget;
+
 /// Leaves 127.0.0.0/16 to probes and service meshes.
 const FIRST: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 /// More than the 10,000 connections that a broker accepts.
@@ -21,6 +23,7 @@ pub(crate) struct Addresses {
 /// Stays after its last connection, or reconnecting would reset the broker's rate limit.
 struct Client {
     source: Ipv4Addr,
+    share: Budget,
     connections: usize,
     last_used: Instant,
 }
@@ -28,6 +31,7 @@ struct Client {
 /// Counts as a connection, and keeps other clients from getting `source`.
 pub(crate) struct Lease<'a> {
     pub(crate) source: Ipv4Addr,
+    pub(crate) share: Budget,
     client: IpAddr,
     addresses: &'a Addresses,
 }
@@ -49,7 +53,8 @@ impl Addresses {
             tracing::info!("the broker sees client {client} as {source}");
             source
         };
-        let entry = clients.entry(client).or_insert(Client {
+        let entry = clients.entry(client).or_insert_with(|| Client {
+            share: Budget::in_broker(),
             source,
             connections: 0,
             last_used: Instant::now(),
@@ -62,6 +67,7 @@ impl Addresses {
         );
         entry.connections += 1;
         Ok(Lease {
+            share: entry.share.clone(),
             source,
             client,
             addresses: self,

@@ -5,11 +5,17 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use hyper::body::{Body, Incoming};
+use hyper::header::HOST;
+use hyper::{Request, Response, client};
+use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 /// The source of probes and HTTP requests. No client gets it, so none can use up its limits.
 pub(crate) const OWN_SOURCE: Ipv4Addr = Ipv4Addr::LOCALHOST;
+/// For one HTTP connection.
+pub(crate) const MAX_BUFFER: usize = 32 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn parse_address(text: &str) -> Result<SocketAddrV4> {
@@ -26,6 +32,25 @@ pub(crate) async fn connect(source: Ipv4Addr, broker: SocketAddrV4) -> io::Resul
     socket.set_nodelay(true)?;
     socket.bind((source, 0).into())?;
     timeout(CONNECT_TIMEOUT, socket.connect(broker.into())).await?
+}
+
+pub(crate) async fn get(broker: SocketAddrV4, path: &str) -> Result<Response<Incoming>> {
+    let request = Request::get(path).header(HOST, broker.to_string());
+    http(broker, request.body(String::new())?).await
+}
+
+pub(crate) async fn http<B>(broker: SocketAddrV4, request: Request<B>) -> Result<Response<Incoming>>
+where
+    B: Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + 'static,
+{
+    let stream = connect(OWN_SOURCE, broker).await?;
+    let (mut sender, connection) = client::conn::http1::Builder::new()
+        .max_buf_size(MAX_BUFFER)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    // It ends when the response is complete or dropped.
+    tokio::spawn(connection);
+    Ok(sender.send_request(request).await?)
 }
 
 /// The broker sends the length of an answer, and the rest only when that is acknowledged, which

@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use parking_lot::Mutex;
 use rivven_listener::{Slot, Slots};
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
@@ -16,13 +17,17 @@ use crate::access::{Gate, Identity};
 use crate::addresses::Addresses;
 use crate::certificates::Current;
 use crate::frames::Stream;
-use crate::inspect::{Inspector, Session, Upstream};
+use crate::inspect::{Inspector, Session};
 use crate::listener::{self, Connection};
 use crate::shutdown::Shutdown;
+use crate::upstream::Upstream;
+use crate::version::Version;
 use crate::{broker, relay, tls};
 
 /// rustls buffers up to 64 KiB for each.
 const MAX_HANDSHAKES: usize = 512;
+/// Connections of applications that have none to the broker.
+pub(crate) const MAX_IDLE: usize = 4096;
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(crate) struct ClientPort {
@@ -30,6 +35,9 @@ pub(crate) struct ClientPort {
     pub(crate) addresses: Addresses,
     pub(crate) tls: Option<(watch::Receiver<Current>, ServerName<'static>)>,
     pub(crate) inspector: Option<Inspector>,
+    pub(crate) version: Version,
+    /// Apart from `addresses`, so that leaked connections never keep a client from opening new ones.
+    pub(crate) idle: Mutex<Slots>,
     pub(crate) gate: Option<Arc<Gate>>,
     pub(crate) shutdown: Shutdown,
 }
@@ -68,9 +76,13 @@ impl ClientPort {
         } else {
             Box::new(stream)
         };
-        let Some(inspector) = &self.inspector else {
-            drop(slot);
-            return self.relay(stream, client).await;
+        // Without logins, a client is admitted by now, and a burst must not displace it.
+        let slot = self.gate.is_some().then_some(slot);
+        let inspector = match &self.inspector {
+            Some(inspector) if self.gate.is_some() || self.needs_workarounds(client).await? => {
+                inspector
+            }
+            _ => return self.relay(stream, client).await,
         };
         let identity = Identity::new(self.gate.as_deref(), client, self.tls.is_some(), login);
         let session = Session::new(inspector, &identity, stream);
@@ -79,6 +91,11 @@ impl ClientPort {
             Err(error) if error.is::<io::Error>() => Ok(()),
             result => result,
         }
+    }
+
+    async fn needs_workarounds(&self, client: IpAddr) -> Result<bool> {
+        let _counted = self.addresses.lease(client)?;
+        Box::pin(self.version.needs_workarounds()).await
     }
 
     async fn relay(&self, stream: impl Stream, client: IpAddr) -> Result<()> {
@@ -96,29 +113,46 @@ impl ClientPort {
         mut session: Session<'_, impl Stream>,
         identity: &Identity<'_>,
         client: IpAddr,
-        mut slot: Slot,
+        slot: Option<Slot>,
     ) -> Result<()> {
         // Until its login, a client counts as a handshake and takes no connection of the broker.
-        let admit = async {
-            let admitted = timeout(LOGIN_TIMEOUT, session.admit()).await.ok();
-            let admitted = admitted.context("the client did not log in within a minute")?;
-            if admitted.is_err() {
+        if let Some(mut slot) = slot {
+            let admit = async {
+                let admitted = timeout(LOGIN_TIMEOUT, session.admit()).await.ok();
+                let admitted = admitted.context("the client did not log in within a minute")?;
+                if admitted.is_err() {
+                    session.close().await;
+                }
+                admitted
+            };
+            listener::hold(&mut slot, admit).await?;
+        }
+        loop {
+            let mut running = self.shutdown.register();
+            let needs_workarounds = self.needs_workarounds(client).await?;
+            ensure!(
+                needs_workarounds || self.gate.is_some(),
+                "the broker has another version now"
+            );
+            let lease = self.addresses.lease(client)?;
+            let broker = Upstream::connect(lease.source, self.broker, lease.share.clone()).await?;
+            let result = tokio::select! {
+                biased;
+                revoked = identity.watch_revocation() => revoked,
+                ended = session.serve(broker, needs_workarounds) => ended,
+                () = running.overdue() => return Ok(()),
+            };
+            if result.is_err() {
                 session.close().await;
+                return result;
             }
-            admitted
-        };
-        listener::hold(&mut slot, admit).await?;
-        drop(slot);
-        let mut running = self.shutdown.register();
-        let lease = self.addresses.lease(client)?;
-        let broker = Upstream::connect(lease.source, self.broker).await?;
-        let result = tokio::select! {
-            biased;
-            revoked = identity.watch_revocation() => revoked,
-            ended = session.serve(broker) => ended,
-            () = running.overdue() => return Ok(()),
-        };
-        session.close().await;
-        result
+            drop((running, lease));
+            let mut slot = self.idle.lock().take(client);
+            tokio::select! {
+                biased;
+                revoked = identity.watch_revocation() => revoked?,
+                woken = slot.keep(session.wake()) => woken.context("too many connections are idle")??,
+            }
+        }
     }
 }

@@ -45,10 +45,7 @@ impl<S: Stream> Frames<S> {
 
     /// Skips the rest of this frame, and returns the size of the next, including its length.
     pub(crate) async fn next(&mut self) -> io::Result<usize> {
-        while self.remaining > 0 {
-            let length = self.fill(1).await?.len();
-            self.consume(length);
-        }
+        self.skip().await?;
         loop {
             if let Some(length) = self.buffer[self.consumed..].first_chunk() {
                 self.remaining = LENGTH.saturating_add(u32::from_be_bytes(*length) as usize);
@@ -56,6 +53,24 @@ impl<S: Stream> Frames<S> {
             }
             self.read().await?;
         }
+    }
+
+    /// Reads and drops the rest of this frame.
+    pub(crate) async fn skip(&mut self) -> io::Result<()> {
+        while self.remaining > 0 {
+            let length = self.fill(1).await?.len();
+            self.consume(length);
+        }
+        Ok(())
+    }
+
+    /// Waits for the first byte of the next frame. It can be cancelled.
+    pub(crate) async fn wait(&mut self) -> io::Result<()> {
+        self.skip().await?;
+        if self.consumed == self.buffer.len() {
+            self.read().await?;
+        }
+        Ok(())
     }
 
     /// The bytes of this frame that are not consumed, whether or not they have arrived.
@@ -67,6 +82,11 @@ impl<S: Stream> Frames<S> {
     pub(crate) fn buffered(&self) -> &[u8] {
         let unread = &self.buffer[self.consumed..];
         &unread[..unread.len().min(self.remaining)]
+    }
+
+    pub(crate) fn buffered_mut(&mut self) -> &mut [u8] {
+        let length = self.buffered().len();
+        &mut self.buffer[self.consumed..][..length]
     }
 
     /// Waits for `length` bytes, or for all remaining ones if they are fewer.
@@ -83,6 +103,14 @@ impl<S: Stream> Frames<S> {
         let missing = self.remaining - self.buffered().len();
         self.buffer.reserve_exact(missing);
         self.fill(self.remaining).await
+    }
+
+    /// Waits for all remaining bytes, and hands them over without a copy.
+    pub(crate) async fn take(&mut self) -> io::Result<Vec<u8>> {
+        self.fill_all().await?;
+        self.buffer.drain(..std::mem::take(&mut self.consumed));
+        let later = self.buffer.split_off(std::mem::take(&mut self.remaining));
+        Ok(std::mem::replace(&mut self.buffer, later))
     }
 
     pub(crate) fn consume(&mut self, length: usize) {

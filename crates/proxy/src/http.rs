@@ -9,30 +9,29 @@ use futures::{StreamExt, stream};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, BodyStream, Either, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper::header::{
-    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE,
-};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, client, server};
+use hyper::{Method, Request, Response, StatusCode, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rivven_broker_client::access;
 use rivven_listener::Slots;
 use serde::Serialize;
+use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::access::Gate;
-use crate::broker::{self, OWN_SOURCE};
+use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
+use crate::workarounds::Workarounds;
 
 const MAX_CONNECTIONS: usize = 128;
 const MAX_CONNECTIONS_PER_IP: usize = 64;
-const MAX_BUFFER: usize = 32 * 1024;
 const NEEDS_TLS: &str = "This request needs TLS: use https:// on the same port. Only GET /health and GET /metrics work without it.";
 const NEEDS_TOKEN: &str =
     "This request needs the cluster's token: send Authorization: Bearer TOKEN.";
@@ -54,6 +53,7 @@ pub(crate) struct HttpPort {
     pub(crate) certificates: Option<watch::Receiver<Current>>,
     pub(crate) gate: Option<Arc<Gate>>,
     pub(crate) metrics: Option<Arc<Metrics>>,
+    pub(crate) workarounds: Option<Arc<Workarounds>>,
     pub(crate) token: Option<String>,
     pub(crate) shutdown: Shutdown,
 }
@@ -123,7 +123,10 @@ impl HttpPort {
             (&Method::GET, "/metrics") if let Some(metrics) = &self.metrics => {
                 Ok(append(self.get(&target).await?, metrics.clone()))
             }
-            _ if serves_all => Ok(self.forward(request.map(streamed)).await?.map(streamed)),
+            (&Method::GET, "/health") if let Some(workarounds) = &self.workarounds => {
+                self.health(workarounds).await
+            }
+            _ if serves_all => Ok(broker::http(self.broker_http, request).await?.map(streamed)),
             (&Method::GET, "/health" | "/metrics") => Ok(self.get(&target).await?.map(streamed)),
             _ => Ok(text(StatusCode::FORBIDDEN, NEEDS_TLS)),
         }
@@ -158,20 +161,19 @@ impl HttpPort {
 
     /// Makes a new request, so that no header or body of a plaintext client reaches the broker.
     async fn get(&self, path: &str) -> Result<Response<Incoming>> {
-        let request = Request::get(path).header(HOST, self.broker_http.to_string());
-        self.forward(request.body(Either::Right(String::new()))?)
-            .await
+        broker::get(self.broker_http, path).await
     }
 
-    async fn forward(&self, request: Request<Body>) -> Result<Response<Incoming>> {
-        let stream = broker::connect(OWN_SOURCE, self.broker_http).await?;
-        let (mut sender, connection) = client::conn::http1::Builder::new()
-            .max_buf_size(MAX_BUFFER)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        // It ends when the response is complete or dropped.
-        tokio::spawn(connection);
-        Ok(sender.send_request(request).await?)
+    /// Adds what the operator reports about the proxy to the broker's answer.
+    async fn health(&self, workarounds: &Workarounds) -> Result<Response<Body>> {
+        let (mut head, body) = self.get("/health").await?.into_parts();
+        let mut text = String::from_utf8(body.collect().await?.to_bytes().into())?;
+        if let Ok(mut health @ Value::Object(_)) = serde_json::from_str(&text) {
+            health["proxy"] = json!({"transactions": workarounds.has_transactions()});
+            text = health.to_string();
+            head.headers.remove(CONTENT_LENGTH);
+        }
+        Ok(Response::from_parts(head, Either::Right(text)))
     }
 }
 

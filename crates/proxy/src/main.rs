@@ -3,6 +3,7 @@
 mod access;
 mod addresses;
 mod broker;
+mod budget;
 mod certificates;
 mod clients;
 mod files;
@@ -18,6 +19,9 @@ mod relay;
 mod shutdown;
 mod target;
 mod tls;
+mod upstream;
+mod version;
+mod workarounds;
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
@@ -26,6 +30,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
+use rivven_listener::Slots;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::pki_types::ServerName;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -35,12 +40,14 @@ use tracing::{info, warn};
 use crate::access::{Gate, PolicyFile};
 use crate::addresses::Addresses;
 use crate::certificates::Certificates;
-use crate::clients::ClientPort;
+use crate::clients::{ClientPort, MAX_IDLE};
 use crate::files::Paths;
 use crate::http::HttpPort;
 use crate::inspect::{Advertised, Inspector};
 use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
+use crate::version::Version;
+use crate::workarounds::Workarounds;
 
 /// Adds TLS, logins and access rules to a Rivven broker that listens on loopback.
 #[derive(Parser)]
@@ -50,6 +57,8 @@ struct CommandLine {
     command: Option<Command>,
     #[command(flatten)]
     proxy: Option<Arguments>,
+    #[command(flatten)]
+    workarounds: workarounds::Options,
 }
 
 #[derive(Subcommand)]
@@ -88,7 +97,7 @@ struct Arguments {
     /// The limit of connections to the client port from one address.
     #[arg(long, value_name = "N")]
     max_connections_per_ip: usize,
-    /// Reads requests: chooses producer ids, refuses harmful frames and counts metrics.
+    /// Reads requests: works around the broker's faults, refuses harmful frames and counts metrics.
     #[arg(long)]
     inspect: bool,
     /// Requires logins and applies the rules in this JSON file, which may change. Implies --inspect.
@@ -124,6 +133,7 @@ async fn run(arguments: CommandLine) -> Result<()> {
         None => {
             serve(
                 arguments.proxy.context("flags are missing: see --help")?,
+                arguments.workarounds,
                 terminate,
             )
             .await
@@ -131,7 +141,11 @@ async fn run(arguments: CommandLine) -> Result<()> {
     }
 }
 
-async fn serve(arguments: Arguments, mut terminate: Signal) -> Result<()> {
+async fn serve(
+    arguments: Arguments,
+    options: workarounds::Options,
+    mut terminate: Signal,
+) -> Result<()> {
     let (mut tls, mut watchers) = (None, JoinSet::new());
     if let Some((certificate_dir, name)) = arguments.certificate_dir.zip(arguments.server_name) {
         let paths = Paths {
@@ -151,11 +165,17 @@ async fn serve(arguments: Arguments, mut terminate: Signal) -> Result<()> {
         Arc::new(gate)
     });
     let inspects = arguments.inspect || gate.is_some();
-    let inspector = || {
+    let load = || Workarounds::new(options, &arguments.state_dir, arguments.broker).map(Arc::new);
+    let workarounds = inspects.then(load).transpose()?;
+    if let Some(workarounds) = &workarounds {
+        watchers.spawn(workarounds.clone().maintain());
+    }
+    let inspector = |workarounds| {
         Inspector::new(
             arguments.max_request_bytes,
             arguments.advertise,
             metrics.clone(),
+            workarounds,
         )
     };
     let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
@@ -164,7 +184,9 @@ async fn serve(arguments: Arguments, mut terminate: Signal) -> Result<()> {
         broker: arguments.broker,
         addresses: Addresses::new(arguments.max_connections_per_ip),
         tls: tls.clone(),
-        inspector: inspects.then(inspector).transpose()?,
+        inspector: workarounds.clone().map(inspector).transpose()?,
+        version: Version::new(arguments.broker, arguments.broker_http),
+        idle: Slots::new(arguments.max_connections_per_ip, MAX_IDLE).into(),
         gate: gate.clone(),
         shutdown: shutdown.clone(),
     });
@@ -174,6 +196,7 @@ async fn serve(arguments: Arguments, mut terminate: Signal) -> Result<()> {
         certificates: tls.map(|(certificates, _)| certificates),
         gate,
         metrics: inspects.then_some(metrics),
+        workarounds,
         token: token.filter(|token| !token.is_empty()),
         shutdown: shutdown.clone(),
     });

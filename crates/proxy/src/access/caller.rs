@@ -30,6 +30,11 @@ impl Caller<'_> {
         self.name.as_deref()
     }
 
+    pub(crate) fn name_or_address(&self) -> String {
+        self.name()
+            .map_or_else(|| self.address.to_string(), str::to_owned)
+    }
+
     pub(crate) fn owner(&self) -> Option<Owner<'_>> {
         let (_, in_force) = self.rules.as_ref()?;
         Some(Owner {

@@ -7,8 +7,10 @@ use anyhow::{Context, Result, ensure};
 use postcard::de_flavors::{Flavor, Slice};
 use rivven_protocol::{MAX_LIST_LEN, MAX_NAME_LEN, Request, WireFormat};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use crate::frames::{HEADER, LENGTH};
+use crate::workarounds::{Records, Sequence};
 
 /// So many bytes contain everything before the records of a valid frame.
 pub(super) const HEAD: usize = 1024;
@@ -27,7 +29,7 @@ const IDEMPOTENT_PUBLISH_BATCH: u32 = 39;
 const REQUESTS: u32 = 40;
 
 pub(super) enum Head {
-    Publish(Publish),
+    Publish(Box<Publish>),
     /// A request without records, for [`request`].
     Other,
     /// Another format, or a request of a later version.
@@ -36,8 +38,16 @@ pub(super) enum Head {
 
 /// A request with records, which are skipped instead of decoded.
 pub(super) struct Publish {
-    pub(super) topic: String,
-    has_producer: bool,
+    /// Complete after [`Self::tail`].
+    pub(super) records: Records,
+    /// Of the records that were passed, if the request has a producer.
+    content: Option<Sha256>,
+    /// Where the topic is in the frame.
+    topic_at: usize,
+    /// The bytes before the records that are still to be passed.
+    head: usize,
+    key_bytes: usize,
+    is_made_plain: bool,
     /// The keys and values whose length is still to come.
     fields: usize,
     /// The bytes before the next length, or before the tail.
@@ -62,31 +72,65 @@ pub(super) fn head(frame: &[u8]) -> Result<Head> {
     if frame[LENGTH] != WireFormat::Postcard.as_byte() {
         return Ok(Head::Unknown);
     }
+    let mut transaction = None;
     let (is_batch, has_producer) = match take(rest)? {
         PUBLISH => (false, false),
         IDEMPOTENT_PUBLISH => (false, true),
-        TRANSACTIONAL_PUBLISH => take_name(rest).map(|_transaction| (false, true))?,
+        TRANSACTIONAL_PUBLISH => {
+            transaction = Some(take_name(rest)?.to_owned());
+            (false, true)
+        }
         PUBLISH_BATCH => (true, false),
         IDEMPOTENT_PUBLISH_BATCH => (true, true),
         REQUESTS.. => return Ok(Head::Unknown),
         _ => return Ok(Head::Other),
     };
+    let topic_at = frame.len() - rest.len();
     let topic = take_name(rest)?.to_owned();
-    let _partition: Option<u32> = take(rest)?;
+    let partition = take(rest)?;
     let records: usize = if is_batch { take(rest)? } else { 1 };
     ensure!(
         records <= MAX_LIST_LEN,
         "the batch has {records} records: send at most {MAX_LIST_LEN}"
     );
-    Ok(Head::Publish(Publish {
-        topic,
-        has_producer,
+    Ok(Head::Publish(Box::new(Publish {
+        records: Records {
+            topic,
+            partition,
+            batch: is_batch.then_some(records.try_into()?),
+            largest: 0,
+            transaction,
+            sequence: None,
+        },
+        content: has_producer.then(Sha256::new),
+        topic_at,
+        head: frame.len() - rest.len(),
+        key_bytes: 0,
+        is_made_plain: false,
         fields: 2 * records,
         skip: frame.len() - rest.len(),
-    }))
+    })))
 }
 
 impl Publish {
+    /// Turns the start of a frame of `size` bytes into that of a request without a producer, which
+    /// begins at the returned position. [`Self::tail`] then does the same for the end.
+    pub(super) fn make_head_plain(&mut self, frame: &mut [u8], size: usize) -> Result<usize> {
+        let dropped = self.topic_at - (HEADER + 1);
+        frame.copy_within(..HEADER, dropped);
+        let frame = &mut frame[dropped..];
+        frame[..LENGTH].copy_from_slice(&u32::try_from(size - dropped - LENGTH)?.to_be_bytes());
+        frame[HEADER] = self
+            .records
+            .batch
+            .map_or(PUBLISH, |_| PUBLISH_BATCH)
+            .try_into()?;
+        self.skip -= dropped;
+        self.head -= dropped;
+        self.is_made_plain = true;
+        Ok(dropped)
+    }
+
     /// Returns how many of `bytes` it has passed. The first call gets the start of the frame, and
     /// each later one continues there. The frame ends `remaining` bytes after the start of `bytes`.
     ///
@@ -113,23 +157,47 @@ impl Publish {
                 length => length?,
             };
             self.fields -= 1;
+            if is_key {
+                self.key_bytes = self.skip;
+            } else {
+                let size = self.skip.saturating_add(self.key_bytes);
+                self.records.largest = self.records.largest.max(size);
+            }
         }
-        Ok(bytes.len() - rest.len())
+        let passed = bytes.len() - rest.len();
+        let of_head = self.head.min(passed);
+        self.head -= of_head;
+        if let Some(content) = &mut self.content {
+            content.update(&bytes[of_head..passed]);
+        }
+        Ok(passed)
     }
 
     pub(super) fn is_at_tail(&self) -> bool {
         self.fields == 0 && self.skip == 0
     }
 
-    /// Reads what follows the records. Returns the producer id, and the number of bytes read.
-    pub(super) fn tail(&self, bytes: &[u8]) -> Result<(Option<u64>, usize)> {
-        let mut rest = bytes;
-        let producer = self
-            .has_producer
-            .then(|| take::<(u64, u16, i32)>(&mut rest));
-        let id = producer.transpose()?.map(|(id, _epoch, _sequence)| id);
+    /// Reads what follows the records, and returns its length.
+    pub(super) fn tail(&mut self, bytes: &mut [u8]) -> Result<usize> {
+        let mut rest = &*bytes;
+        if let Some(content) = self.content.take() {
+            let ((producer, epoch, number), content) =
+                (take(&mut rest)?, content.finalize().into());
+            self.records.sequence = Some(Sequence {
+                producer,
+                epoch,
+                number,
+                content,
+            });
+        }
+        let of_producer = bytes.len() - rest.len();
         let _leader_epoch: Option<u64> = take(&mut rest)?;
-        Ok((id, bytes.len() - rest.len()))
+        let length = bytes.len() - rest.len();
+        if self.is_made_plain {
+            // The frame's length is sent already, and the broker ignores bytes after a request.
+            bytes[..length].rotate_left(of_producer);
+        }
+        Ok(length)
     }
 }
 

@@ -60,8 +60,12 @@ fn as_proxy(frame: &[u8], mut piece: impl FnMut() -> usize) -> Result<(Reading, 
         passed += publish.scan(&up_to(arrived)[passed..], frame.len() - passed)?;
         assert!(passed < frame.len(), "passes all of {frame:?} unchecked");
     }
-    let (producer, length) = publish.tail(&up_to(passed + TAIL)[passed..])?;
-    Ok((Reading::Publish(publish.topic, producer), passed + length))
+    let length = publish.tail(&mut up_to(passed + TAIL)[passed..].to_vec())?;
+    let producer = publish.records.sequence.map(|it| it.producer);
+    Ok((
+        Reading::Publish(publish.records.topic, producer),
+        passed + length,
+    ))
 }
 
 fn below(random: &mut TestRng, end: usize) -> usize {

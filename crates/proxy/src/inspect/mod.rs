@@ -1,14 +1,14 @@
 //! Serves a client request by request, instead of relaying its bytes.
 
 mod answers;
-mod budget;
 mod decode;
 #[cfg(test)]
 mod fuzz;
+mod publish;
 mod session;
+mod shared;
 mod topics;
-mod upstream;
 
 pub(crate) use answers::Advertised;
-pub(crate) use session::{Inspector, Session};
-pub(crate) use upstream::Upstream;
+pub(crate) use session::Session;
+pub(crate) use shared::Inspector;

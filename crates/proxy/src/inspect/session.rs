@@ -3,71 +3,40 @@
 //! Like the broker, it serves one request at a time, so a refusal keeps its place among the answers.
 
 use std::io;
-use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use rivven_broker_client::access::Right::{Create, Read, Write};
-use rivven_broker_client::wire;
+use rivven_broker_client::access::Right::{Read, Write};
+use rivven_broker_client::{Partition, wire};
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
+use tokio::time::sleep;
 
-use super::answers::{self, Advertised};
-use super::budget::{Budget, in_time};
-use super::decode::{self, HEAD, Head, Publish, TAIL};
-use super::topics::{self, Topics};
-use super::upstream::Upstream;
-use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, ProducerIds, needs};
+use super::answers;
+use super::decode::{self, HEAD, Head};
+use super::publish::{Publishing, check_end};
+use super::shared::{Inspector, Outcome};
+use super::topics::{self, reserved_name};
+use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
+use crate::budget::in_time;
 use crate::frames::{self, Frames, LENGTH, Stream, error};
-use crate::metrics::{Counter, Metrics};
+use crate::metrics::Counter;
+use crate::upstream::Upstream;
+use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds};
 
+/// Well before the broker's default timeout, whose close could cross a request.
+const IDLE: Duration = Duration::from_secs(20);
+/// The broker keeps the memory of a connection's largest request.
+const MAX_BYTES_KEPT: usize = 1 << 20;
 const MAX_BYTES_BEFORE_LOGIN: usize = 4 * 1024;
 /// More than the longest list of the longest names that the broker accepts.
 const MAX_BYTES_WITHOUT_RECORDS: usize = 4 << 20;
-
-/// What all sessions share.
-pub(crate) struct Inspector {
-    max_request_bytes: usize,
-    advertised: Option<Advertised>,
-    metrics: Arc<Metrics>,
-    producers: ProducerIds,
-    topics: Topics,
-    requests: Budget,
-    answers: Budget,
-}
-
-impl Inspector {
-    pub(crate) fn new(
-        max_request_bytes: usize,
-        advertised: Option<Advertised>,
-        metrics: Arc<Metrics>,
-    ) -> Result<Self> {
-        Ok(Self {
-            max_request_bytes,
-            advertised,
-            metrics,
-            producers: ProducerIds::new()?,
-            topics: Topics::default(),
-            requests: Budget::new(),
-            answers: Budget::new(),
-        })
-    }
-}
-
-/// How a request ends.
-enum Outcome {
-    /// The broker's answer has started, and goes to the client as it is.
-    Relay,
-    /// The broker's answer has started, and must be filtered or corrected.
-    Rewrite,
-    /// The proxy answers.
-    Answer(Response),
-    Invalid(anyhow::Error),
-}
 
 /// What is kept of an allowed request, whose decoded form can be much larger than its frame.
 enum Plan {
     Forward,
     InitProducer(u64),
-    Consume(String),
+    Consume(Fetch),
+    Workaround(Box<Request>),
     CreateReserved(String),
     Delete(String),
     List,
@@ -83,6 +52,9 @@ pub(crate) struct Session<'a, S> {
     correlation: u32,
     /// The topic that this request has written to or read from.
     topic: Option<String>,
+    workarounds: Option<&'a Workarounds>,
+    peer: Peer,
+    assignment: Assignment,
 }
 
 impl<'a, S: Stream> Session<'a, S> {
@@ -94,6 +66,9 @@ impl<'a, S: Stream> Session<'a, S> {
             pending: None,
             correlation: 0,
             topic: None,
+            workarounds: None,
+            peer: Peer::Application,
+            assignment: Assignment::default(),
         }
     }
 
@@ -114,22 +89,49 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(())
     }
 
-    /// Serves requests until one side closes, which is an [`io::Error`].
-    pub(crate) async fn serve(&mut self, mut broker: Upstream) -> Result<()> {
+    /// Serves requests until one side closes, which is an [`io::Error`], or an application is idle.
+    ///
+    /// The broker closes idle connections, and the published `Client` never reconnects. So an
+    /// application's connection outlasts the one to the broker, and goes on after [`Self::wake`].
+    pub(crate) async fn serve(
+        &mut self,
+        mut broker: Upstream,
+        needs_workarounds: bool,
+    ) -> Result<()> {
+        self.workarounds = needs_workarounds.then_some(&self.inspector.workarounds);
         loop {
+            let may_reconnect = needs_workarounds && self.peer == Peer::Application;
+            if may_reconnect && self.pending.is_none() {
+                tokio::select! {
+                    biased;
+                    _ = broker.frames.read() => return Ok(()),
+                    woken = self.client.wait() => woken?,
+                    () = sleep(IDLE) => return Ok(()),
+                }
+            }
             let size = broker.while_open(self.next()).await?;
             self.check_size(size).await?;
-            let sent = match self.dispatch(&mut broker).await? {
+            let sent = match Box::pin(self.dispatch(&mut broker)).await? {
                 Outcome::Relay => {
                     let sent = broker.frames.remaining();
                     broker.frames.copy_to(&mut self.client).await?;
                     sent
                 }
                 Outcome::Rewrite => self.rewrite(&mut broker).await?,
+                Outcome::Page(page) => self.deliver(page, &mut broker).await?,
                 outcome => self.answer(outcome).await?,
             };
             self.count(&self.identity.caller(), size, sent);
+            if may_reconnect && size > MAX_BYTES_KEPT {
+                broker.frames.close().await;
+                return Ok(());
+            }
         }
+    }
+
+    /// Waits until the client sends again.
+    pub(crate) async fn wake(&mut self) -> io::Result<()> {
+        self.client.wait().await
     }
 
     pub(crate) async fn close(&mut self) {
@@ -169,11 +171,21 @@ impl<'a, S: Stream> Session<'a, S> {
         }
         drop(caller);
         match decode::head(self.client.buffered()) {
-            Ok(Head::Publish(publish)) => self.publish(publish, broker).await,
+            Ok(Head::Publish(publish)) => {
+                let publishing = Publishing {
+                    topics: &self.inspector.topics,
+                    identity: self.identity,
+                    workarounds: self.workarounds,
+                    client: &mut self.client,
+                    broker,
+                    written: &mut self.topic,
+                };
+                publishing.serve(*publish).await
+            }
             Ok(Head::Other) => self.request(broker).await,
             Ok(Head::Unknown) if self.identity.is_checked() => Ok(unknown()),
             Ok(Head::Unknown) => {
-                self.forward(broker).await?;
+                broker.forward(&mut self.client).await?;
                 broker.answer().await?;
                 Ok(Outcome::Relay)
             }
@@ -190,7 +202,9 @@ impl<'a, S: Stream> Session<'a, S> {
         match decode::head(self.client.buffered()) {
             Ok(Head::Other) if is_small => in_time(self.client.fill_all()).await?,
             Ok(Head::Other) => return Ok(refuse(&[Need::Login])),
-            Ok(Head::Publish(publish)) => return Ok(refuse(&[Need::Topic(Write, &publish.topic)])),
+            Ok(Head::Publish(publish)) => {
+                return Ok(refuse(&[Need::Topic(Write, &publish.records.topic)]));
+            }
             Ok(Head::Unknown) => return Ok(unknown()),
             Err(reason) => return Ok(Outcome::Invalid(reason)),
         };
@@ -225,6 +239,16 @@ impl<'a, S: Stream> Session<'a, S> {
             return Ok(Outcome::Answer(answer));
         }
         let plan = match self.plan(request) {
+            Ok(Plan::Workaround(request)) => {
+                self.client.discard();
+                let client = self.identity.caller().name_or_address();
+                let answer =
+                    inspector
+                        .workarounds
+                        .answer(*request, client, &mut self.assignment, broker);
+                return Ok(Outcome::Answer(Box::pin(answer).await?));
+            }
+            Ok(Plan::Consume(fetch)) => return self.consume(fetch, broker).await,
             Ok(plan) => plan,
             Err(refusal) => return Ok(Outcome::Answer(refusal)),
         };
@@ -249,25 +273,39 @@ impl<'a, S: Stream> Session<'a, S> {
             let frame = wire::frame(&Request::InitProducerId { producer_id }, self.correlation)?;
             broker.frames.write(&frame).await?;
         } else {
-            self.forward(broker).await?;
+            broker.forward(&mut self.client).await?;
         }
         drop(reserved);
-        let succeeded = broker.answer().await?;
-        // The rules may have changed, above all during a long poll.
+        broker.answer().await?;
         let caller = self.identity.caller();
         Ok(match plan {
-            Plan::Consume(topic) => {
-                if let Some(refusal) = caller.enforced_refusal(&[Need::Topic(Read, &topic)]) {
-                    broker.reconnect().await?;
-                    return Ok(Outcome::Answer(refusal));
-                }
-                self.topic = succeeded.then_some(topic);
-                Outcome::Relay
-            }
             Plan::ClusterMetadata if inspector.advertised.is_some() => Outcome::Rewrite,
             Plan::List | Plan::ClusterMetadata if !caller.sees_everything() => Outcome::Rewrite,
             _ => Outcome::Relay,
         })
+    }
+
+    async fn consume(&mut self, fetch: Fetch, broker: &mut Upstream) -> Result<Outcome> {
+        let (succeeded, outcome) = if let Some(workarounds) = self.workarounds {
+            self.client.discard();
+            let page = Box::pin(workarounds.read(&fetch, broker)).await?;
+            let failed = matches!(
+                page,
+                Page::Answer(Response::Error { .. } | Response::Throttled { .. })
+            );
+            (!failed, Outcome::Page(page))
+        } else {
+            broker.forward(&mut self.client).await?;
+            (broker.answer().await?, Outcome::Relay)
+        };
+        // The rules may have changed during a long poll.
+        let (caller, topic) = (self.identity.caller(), fetch.partition.topic);
+        if let Some(refusal) = caller.enforced_refusal(&[Need::Topic(Read, &topic)]) {
+            broker.frames.skip().await?;
+            return Ok(Outcome::Answer(refusal));
+        }
+        self.topic = succeeded.then_some(topic);
+        Ok(outcome)
     }
 
     fn plan(&self, request: Request) -> Result<Plan, Response> {
@@ -281,9 +319,33 @@ impl<'a, S: Stream> Session<'a, S> {
                 Plan::CreateReserved(name)
             }
             Request::InitProducerId { producer_id } => {
-                Plan::InitProducer(self.inspector.producers.choose(caller.owner(), producer_id))
+                let id = self.inspector.producers.choose(caller.owner(), producer_id);
+                match self.workarounds {
+                    Some(_) => Plan::Workaround(Box::new(Request::InitProducerId {
+                        producer_id: Some(id),
+                    })),
+                    None => Plan::InitProducer(id),
+                }
             }
-            Request::Consume { topic, .. } => Plan::Consume(topic),
+            _ if self.workarounds.is_some() && Workarounds::concern(&request, self.peer) => {
+                Plan::Workaround(Box::new(request))
+            }
+            Request::Consume {
+                topic,
+                partition: index,
+                offset,
+                max_messages,
+                isolation_level,
+                max_wait_ms,
+            } => Plan::Consume(Fetch {
+                partition: Partition { topic, index },
+                offset,
+                count: max_messages,
+                isolation_level,
+                wait: Duration::from_millis(max_wait_ms.unwrap_or(0)),
+                correlation: self.correlation,
+                peer: self.peer,
+            }),
             Request::DeleteTopic { name } => Plan::Delete(name),
             Request::GetClusterMetadata { .. } => Plan::ClusterMetadata,
             Request::ListTopics
@@ -294,101 +356,31 @@ impl<'a, S: Stream> Session<'a, S> {
         })
     }
 
-    /// Serves a request with records. They stream through, but the end of the frame is held back
-    /// until everything is checked, because the producer id follows the records.
-    async fn publish(&mut self, publish: Publish, broker: &mut Upstream) -> Result<Outcome> {
-        let (caller, topic) = (self.identity.caller(), publish.topic.as_str());
-        if let Some(refusal) = caller.enforced_refusal(&[Need::Topic(Write, topic)]) {
-            return Ok(Outcome::Answer(refusal));
-        }
-        let must_exist = topics::is_reserved(topic) || !caller.has(Need::Topic(Create, topic));
-        drop(caller);
-        if must_exist && let Some(answer) = self.inspector.topics.refresh(topic, broker).await? {
-            return Ok(Outcome::Answer(answer));
-        }
-        let size = self.client.remaining();
-        let outcome = match self.stream_records(publish, broker).await {
-            Ok((topic, producer)) => self.complete(topic, producer, must_exist, broker).await?,
-            Err(error) if error.is::<io::Error>() => return Err(error),
-            Err(reason) => Outcome::Invalid(reason),
-        };
-        if !matches!(outcome, Outcome::Relay) && self.client.remaining() < size {
-            broker.reconnect().await?;
-        }
-        Ok(outcome)
-    }
-
-    /// Forwards all but the last chunk, and returns the topic and the producer id.
-    async fn stream_records(
-        &mut self,
-        mut publish: Publish,
-        broker: &mut Upstream,
-    ) -> Result<(String, Option<u64>)> {
-        loop {
-            let bytes = self.client.buffered();
-            let passed = publish.scan(bytes, self.client.remaining())?;
-            if publish.is_at_tail() {
-                let bytes = broker.while_open(self.client.fill(passed + TAIL)).await?;
-                let (producer, length) = publish.tail(&bytes[passed..])?;
-                self.check_end(passed + length)?;
-                return Ok((publish.topic, producer));
-            }
-            broker.frames.write(&bytes[..passed]).await?;
-            self.client.consume(passed);
-            broker.while_open(self.client.read()).await?;
-        }
-    }
-
-    async fn complete(
-        &mut self,
-        topic: String,
-        producer: Option<u64>,
-        must_exist: bool,
-        broker: &mut Upstream,
-    ) -> Result<Outcome> {
-        let topics = &self.inspector.topics;
-        let _kept = if must_exist {
-            Some(topics.keep(&topic).await)
-        } else {
-            None
-        };
-        let may_create = !must_exist || !topics.exists(&topic);
-        let mut needs = vec![Need::Topic(Write, &topic)];
-        needs.extend(may_create.then_some(Need::Topic(Create, &topic)));
-        needs.extend(producer.map(Need::ProducerId));
-        if let Some(refusal) = self.identity.caller().refusal(&needs) {
-            return Ok(Outcome::Answer(refusal));
-        }
-        if may_create && topics::is_reserved(&topic) {
-            return Ok(Outcome::Answer(reserved_name(&topic)));
-        }
-        self.forward(broker).await?;
-        self.topic = broker.answer().await?.then_some(topic);
-        Ok(Outcome::Relay)
-    }
-
-    fn decode(&self) -> Result<Request> {
+    fn decode(&mut self) -> Result<Request> {
         let (request, length) = decode::request(self.client.buffered())?;
-        self.check_end(length)?;
+        check_end(self.identity, &self.client, length)?;
+        if let Request::Handshake { client_id, .. } = &request {
+            self.peer = Peer::named(client_id);
+        }
         Ok(request)
     }
 
-    /// The broker ignores bytes after a request. A later one might read them as unchecked fields.
-    fn check_end(&self, length: usize) -> Result<()> {
-        ensure!(
-            length == self.client.remaining() || !self.identity.is_checked(),
-            "the frame is longer than its request"
-        );
-        Ok(())
-    }
-
-    async fn forward(&mut self, broker: &mut Upstream) -> io::Result<()> {
-        while self.client.remaining() > 0 {
-            let bytes = broker.while_open(self.client.fill(1)).await?;
-            broker.frames.write(bytes).await?;
-            self.client.discard();
+    async fn deliver(&mut self, page: Page, broker: &mut Upstream) -> Result<usize> {
+        match page {
+            Page::Started(_share) => {
+                let sent = broker.frames.remaining();
+                while broker.frames.remaining() > 0 {
+                    in_time(self.client.write(broker.frames.fill(1).await?)).await?;
+                    broker.frames.discard();
+                }
+                Ok(sent)
+            }
+            Page::Frame(frame, _reserved) => {
+                in_time(self.client.write(&frame)).await?;
+                Ok(frame.len())
+            }
+            Page::Answer(response) => self.send(&response).await,
         }
-        Ok(())
     }
 
     async fn rewrite(&mut self, broker: &mut Upstream) -> Result<usize> {
@@ -419,7 +411,9 @@ impl<'a, S: Stream> Session<'a, S> {
                 ensure!(!self.identity.is_checked(), message);
                 Ok(sent)
             }
-            Outcome::Relay | Outcome::Rewrite => bail!("only the broker can answer this request"),
+            Outcome::Relay | Outcome::Rewrite | Outcome::Page(_) => {
+                bail!("only the broker can answer this request")
+            }
         }
     }
 
@@ -447,12 +441,6 @@ impl<'a, S: Stream> Session<'a, S> {
 fn unknown() -> Outcome {
     Outcome::Invalid(anyhow!(
         "with logins, only the requests of Rivven 0.0.22 in the postcard format are served"
-    ))
-}
-
-fn reserved_name(topic: &str) -> Response {
-    error(format!(
-        "INVALID_TOPIC_NAME: {topic} is the name of one of the broker's own directories: choose another"
     ))
 }
 

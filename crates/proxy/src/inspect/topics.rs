@@ -10,7 +10,8 @@ use rivven_broker_client::Class;
 use rivven_protocol::{Request, Response};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::upstream::Upstream;
+use crate::frames::error;
+use crate::upstream::Upstream;
 
 /// How late a deletion is noticed that did not pass through the proxy.
 const MAX_AGE: Duration = Duration::from_secs(5);
@@ -25,7 +26,16 @@ pub(super) struct Topics {
 
 /// The broker would mix the files of such a topic with its own.
 pub(super) fn is_reserved(name: &str) -> bool {
-    matches!(name, "wal" | "raft" | "offsets")
+    matches!(
+        name,
+        "wal" | "raft" | "offsets" | "topic_metadata.json" | "topic_metadata.json.tmp"
+    )
+}
+
+pub(super) fn reserved_name(topic: &str) -> Response {
+    error(format!(
+        "INVALID_TOPIC_NAME: {topic} is the name of one of the broker's own files: choose another"
+    ))
 }
 
 impl Topics {

@@ -81,7 +81,13 @@ async fn a_reserved_name_is_refused_unless_its_topic_exists() {
     let pod = Pod::inspecting();
     let _running = pod.start().await;
     let mut stream = pod.stranger().await;
-    for name in ["wal", "raft", "offsets"] {
+    for name in [
+        "wal",
+        "raft",
+        "offsets",
+        "topic_metadata.json",
+        "topic_metadata.json.tmp",
+    ] {
         stream
             .fails(&create_topic(name, 1), "INVALID_TOPIC_NAME")
             .await;
@@ -135,7 +141,7 @@ async fn a_hundred_connections_with_the_largest_frames_take_little_memory() {
         stream
     };
     let mut bystander = connect(200).await;
-    // The partition is missing, so the broker reads the record but does not store it.
+    // The broker reads all but the end of the record, which it could never send to a consumer.
     let record = wire::frame(&publish("orders", 9, vec![0; MAX_MESSAGE_SIZE - 21]), 0).unwrap();
     assert_eq!(record.len(), 4 + MAX_MESSAGE_SIZE);
     let mut streams = Vec::new();
@@ -147,7 +153,7 @@ async fn a_hundred_connections_with_the_largest_frames_take_little_memory() {
     for ((first, second), expected) in [
         (
             record.split_at(record.len() / 2),
-            ["INVALID_PARTITION", "Throttled"].as_slice(),
+            ["RECORD_TOO_LARGE"].as_slice(),
         ),
         (bomb.split_at(20_000), &["too long"]),
     ] {

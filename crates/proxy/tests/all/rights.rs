@@ -193,8 +193,15 @@ async fn each_request_needs_exactly_its_rights_and_a_refusal_changes_nothing() {
             let served = served_requests(&pod).await;
             let answer = stream.request(&own).await.unwrap();
             assert!(!is_refusal(&answer), "{kind} by {rights:?}: {answer:?}");
-            let is_local =
-                rights.is_none() || kind.contains("Authenticate") || kind.contains("Scram");
+            // Whether a commit reaches the broker depends on its offsets.
+            if kind == "CommitTransaction" {
+                continue;
+            }
+            let is_local = rights.is_none()
+                || ["Authenticate", "Scram", "Txn", "AlterQuotas"]
+                    .iter()
+                    .any(|part| kind.contains(part))
+                || kind.ends_with("Transaction");
             assert_eq!(
                 served_requests(&pod).await == served,
                 is_local,

@@ -12,6 +12,7 @@ use rivven_protocol::{Request, Response};
 use super::budget::{self, Counted};
 use crate::config;
 use crate::connector::Context;
+use crate::status::Role;
 use crate::tls::{Mode, Tls};
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
@@ -164,12 +165,14 @@ impl Router {
                     result => return Ok((result?, (connection, number))),
                 }
             }
-            let mut connection = open(&address, config).await.inspect_err(|error| {
-                // The broker and its proxy close a new connection that exceeds their limit.
-                if is_closed(error) {
-                    budget::reduce();
-                }
-            })?;
+            let mut connection = open(&address, config, self.context.status.role)
+                .await
+                .inspect_err(|error| {
+                    // The broker and its proxy close a new connection that exceeds their limit.
+                    if is_closed(error) {
+                        budget::reduce();
+                    }
+                })?;
             let number = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
             anyhow::Ok((
                 connection.exchange(request, limit).await?,
@@ -196,7 +199,7 @@ impl Router {
     }
 }
 
-async fn open(address: &str, config: &config::Broker) -> Result<Connection> {
+async fn open(address: &str, config: &config::Broker, role: Role) -> Result<Connection> {
     let settings = &config.tls;
     let files = Tls {
         ca_cert_path: settings.ca_path.clone(),
@@ -211,7 +214,12 @@ async fn open(address: &str, config: &config::Broker) -> Result<Connection> {
     };
     let tls = tls.map(|tls| (tls, settings.server_name.as_deref()));
     let limit = Duration::from_millis(config.connection_timeout_ms);
-    let mut connection = Connection::open(address, tls, "rivven-worker", limit).await?;
+    // The proxy ends a sink's partitions before an open transaction. A source would take that for a loss.
+    let name = match role {
+        Role::Source => "rivven-worker-source",
+        Role::Sink => "rivven-worker",
+    };
+    let mut connection = Connection::open(address, tls, name, limit).await?;
     if let Some(login) = &config.login {
         login.log_in(&mut connection, limit).await?;
     }

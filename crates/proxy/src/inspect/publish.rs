@@ -1,0 +1,133 @@
+//! Serves a request with records. They stream through, but the end of the frame is held back until
+//! everything is checked, because the producer id follows the records.
+
+use std::io;
+
+use anyhow::{Result, ensure};
+use rivven_broker_client::access::Right::{Create, Write};
+use rivven_protocol::Response;
+
+use super::decode::{Publish, TAIL};
+use super::shared::Outcome;
+use super::topics::{self, Topics};
+use crate::access::{Identity, Need};
+use crate::budget::in_time;
+use crate::frames::{Frames, Stream};
+use crate::upstream::Upstream;
+use crate::workarounds::{Records, Workarounds};
+
+pub(super) struct Publishing<'a, S> {
+    pub(super) topics: &'a Topics,
+    pub(super) identity: &'a Identity<'a>,
+    pub(super) workarounds: Option<&'a Workarounds>,
+    pub(super) client: &'a mut Frames<S>,
+    pub(super) broker: &'a mut Upstream,
+    /// Gets the topic if the request succeeds.
+    pub(super) written: &'a mut Option<String>,
+}
+
+impl<S: Stream> Publishing<'_, S> {
+    pub(super) async fn serve(mut self, mut publish: Publish) -> Result<Outcome> {
+        let (caller, topic) = (self.identity.caller(), publish.records.topic.as_str());
+        if let Some(refusal) = caller.enforced_refusal(&[Need::Topic(Write, topic)]) {
+            return Ok(Outcome::Answer(refusal));
+        }
+        let must_exist = topics::is_reserved(topic) || !caller.has(Need::Topic(Create, topic));
+        drop(caller);
+        if must_exist && let Some(answer) = self.topics.refresh(topic, self.broker).await? {
+            return Ok(Outcome::Answer(answer));
+        }
+        let mut _share = None;
+        if self.workarounds.is_some() {
+            _share = self.broker.share.reserve(self.client.remaining()).await?;
+            let size = self.client.remaining();
+            let dropped = publish.make_head_plain(self.client.buffered_mut(), size)?;
+            self.client.consume(dropped);
+        }
+        let size = self.client.remaining();
+        let outcome = match self.stream_records(&mut publish).await {
+            Ok(()) => self.complete(publish.records, must_exist).await?,
+            Err(error) if error.is::<io::Error>() => return Err(error),
+            Err(reason) => Outcome::Invalid(reason),
+        };
+        if (1..size).contains(&self.client.remaining()) {
+            self.broker.reconnect().await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Forwards all but the last chunk.
+    async fn stream_records(&mut self, publish: &mut Publish) -> Result<()> {
+        let Self { client, broker, .. } = self;
+        loop {
+            let bytes = client.buffered();
+            let passed = publish.scan(bytes, client.remaining())?;
+            if publish.is_at_tail() {
+                broker.while_open(client.fill(passed + TAIL)).await?;
+                let length = publish.tail(&mut client.buffered_mut()[passed..])?;
+                return check_end(self.identity, client, passed + length);
+            }
+            broker.frames.write(&bytes[..passed]).await?;
+            client.consume(passed);
+            broker.while_open(client.read()).await?;
+        }
+    }
+
+    async fn complete(&mut self, records: Records, must_exist: bool) -> Result<Outcome> {
+        let Self {
+            topics,
+            client,
+            broker,
+            ..
+        } = self;
+        // Bytes after the request. Other clients must not wait for them behind a lock.
+        while client.buffered().len() < client.remaining() {
+            broker.frames.write(client.buffered()).await?;
+            client.discard();
+            in_time(client.fill(1)).await?;
+        }
+        let topic = records.topic.as_str();
+        let _kept = if must_exist {
+            Some(topics.keep(topic).await)
+        } else {
+            None
+        };
+        let may_create = !must_exist || !topics.exists(topic);
+        let mut needs = vec![Need::Topic(Write, topic)];
+        needs.extend(may_create.then_some(Need::Topic(Create, topic)));
+        needs.extend(records.sequence.map(|it| Need::ProducerId(it.producer)));
+        if let Some(refusal) = self.identity.caller().refusal(&needs) {
+            return Ok(Outcome::Answer(refusal));
+        }
+        if may_create && topics::is_reserved(topic) {
+            return Ok(Outcome::Answer(topics::reserved_name(topic)));
+        }
+        let Some(workarounds) = self.workarounds else {
+            broker.forward(client).await?;
+            *self.written = broker.answer().await?.then_some(records.topic);
+            return Ok(Outcome::Relay);
+        };
+        let store = std::pin::pin!(async {
+            broker.forward(client).await?;
+            broker.answer().await?;
+            broker.decode().await
+        });
+        let answer = workarounds.write(&records, store).await?;
+        let failed = matches!(answer, Response::Error { .. } | Response::Throttled { .. });
+        *self.written = (!failed).then_some(records.topic);
+        Ok(Outcome::Answer(answer))
+    }
+}
+
+/// The broker ignores bytes after a request. A later one might read them as unchecked fields.
+pub(super) fn check_end(
+    identity: &Identity,
+    client: &Frames<impl Stream>,
+    length: usize,
+) -> Result<()> {
+    ensure!(
+        length == client.remaining() || !identity.is_checked(),
+        "the frame is longer than its request"
+    );
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! What all sessions share, and how their requests end.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use rivven_protocol::Response;
+
+use super::answers::Advertised;
+use super::topics::Topics;
+use crate::access::ProducerIds;
+use crate::budget::Budget;
+use crate::metrics::Metrics;
+use crate::workarounds::{Page, Workarounds};
+
+pub(crate) struct Inspector {
+    pub(super) max_request_bytes: usize,
+    pub(super) advertised: Option<Advertised>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) producers: ProducerIds,
+    pub(super) topics: Topics,
+    pub(super) requests: Budget,
+    pub(super) answers: Budget,
+    pub(super) workarounds: Arc<Workarounds>,
+}
+
+impl Inspector {
+    pub(crate) fn new(
+        max_request_bytes: usize,
+        advertised: Option<Advertised>,
+        metrics: Arc<Metrics>,
+        workarounds: Arc<Workarounds>,
+    ) -> Result<Self> {
+        Ok(Self {
+            max_request_bytes,
+            advertised,
+            metrics,
+            workarounds,
+            producers: ProducerIds::new()?,
+            topics: Topics::default(),
+            requests: Budget::in_proxy(),
+            answers: Budget::in_proxy(),
+        })
+    }
+}
+
+/// How a request ends.
+pub(super) enum Outcome {
+    /// The broker's answer has started, and goes to the client as it is.
+    Relay,
+    /// The broker's answer has started, and must be filtered or corrected.
+    Rewrite,
+    /// The proxy answers.
+    Answer(Response),
+    Page(Page),
+    Invalid(anyhow::Error),
+}

@@ -1,0 +1,19 @@
+//! Workarounds for faults of `rivvend` 0.0.22. Each module names its fault and the bound of its state.
+//! None keeps a record. `tests/conformance` shows which of the faults a broker has.
+
+mod gaps;
+mod groups;
+mod idempotence;
+mod peer;
+mod reads;
+mod requests;
+mod settings;
+mod table;
+mod transactions;
+mod writes;
+
+pub(crate) use groups::Assignment;
+pub(crate) use peer::Peer;
+pub(crate) use reads::{Fetch, Page};
+pub(crate) use requests::{Options, Workarounds};
+pub(crate) use writes::{Records, Sequence};

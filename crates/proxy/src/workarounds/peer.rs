@@ -1,0 +1,33 @@
+//! Tells our own programs from applications, by the name in their handshake. It grants no right.
+//!
+//! Our programs, also those of earlier releases, detect lost records by two things that the
+//! workarounds hide from applications: a connection ends with the broker's process, and a read
+//! returns nothing where records are missing.
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Peer {
+    Application,
+    /// Backups and sinks get only committed records. Their partitions end before the first open
+    /// transaction, or they would pass the records that are held back as a gap.
+    Copier,
+    /// The operator and sources examine the log as it is stored.
+    Examiner,
+}
+
+impl Peer {
+    pub(crate) fn named(client_id: &str) -> Self {
+        match client_id {
+            "rivven-backup" | "rivven-worker" => Self::Copier,
+            "rivven-operator" | "rivven-worker-source" => Self::Examiner,
+            _ => Self::Application,
+        }
+    }
+
+    pub(super) fn reads_committed(self, isolation_level: Option<u8>) -> bool {
+        match self {
+            Self::Application => isolation_level == Some(1),
+            Self::Copier => true,
+            Self::Examiner => false,
+        }
+    }
+}

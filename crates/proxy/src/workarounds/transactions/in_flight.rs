@@ -1,0 +1,88 @@
+//! Records of transactions that the broker may have, while the ledger lacks their offsets.
+//!
+//! If the answer never comes, such a record is hidden by its time and content. That must not hide an
+//! equal record of another request. So other writes to the topic run concurrently, but are acknowledged
+//! only when the offset is known.
+//!
+//! Bound: one entry for each open transaction, and one for each unanswered record of the last hour.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use super::ledger::{Millis, now};
+
+/// How long a broker may still take to read a request whose connection is gone.
+const GRACE_MILLIS: u16 = 1000;
+/// Longer than any write takes.
+const KEEP: Duration = Duration::from_hours(1);
+
+#[derive(Default)]
+pub(super) struct InFlight {
+    records: Mutex<Vec<(String, watch::Receiver<()>)>>,
+    /// Until when an unanswered record may be dated, in one topic or in any.
+    pauses: Mutex<Vec<(Option<String>, Instant)>>,
+}
+
+/// The latest time of a record that is given up now.
+pub(super) fn end_of_grace() -> Millis {
+    now() + Millis::from(GRACE_MILLIS)
+}
+
+impl InFlight {
+    /// The record is in flight until the result is dropped.
+    pub(super) fn add(&self, topic: &str) -> watch::Sender<()> {
+        let (sender, receiver) = watch::channel(());
+        let mut records = self.records.lock();
+        records.retain(|(_, record)| record.has_changed().is_ok());
+        records.push((topic.to_owned(), receiver));
+        sender
+    }
+
+    /// Waits until the ledger knows all records that the broker has of this topic now.
+    pub(super) async fn settle(&self, topic: &str) {
+        let of_topic = |(name, record): &(String, watch::Receiver<()>)| {
+            (name == topic).then(|| record.clone())
+        };
+        let records: Vec<_> = self.records.lock().iter().filter_map(of_topic).collect();
+        for mut record in records {
+            let _ = record.changed().await;
+        }
+    }
+
+    /// Delays writes until just after [`end_of_grace`].
+    pub(super) fn pause(&self, topic: Option<&str>) {
+        let end = Instant::now() + Duration::from_millis(u64::from(GRACE_MILLIS) + 10);
+        let mut pauses = self.pauses.lock();
+        pauses.retain(|(other, end)| other.as_deref() != topic && end.elapsed() < KEEP);
+        pauses.push((topic.map(str::to_owned), end));
+    }
+
+    fn pause_after(&self, topic: &str, time: Instant) -> Option<Instant> {
+        self.pauses.lock().iter().find_map(|(name, end)| {
+            (*end > time && name.as_ref().is_none_or(|name| name == topic)).then_some(*end)
+        })
+    }
+
+    /// Runs a write, and fails if it could be mistaken for an unanswered record.
+    pub(super) async fn guard<T>(
+        &self,
+        topic: &str,
+        write: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        while let Some(end) = self.pause_after(topic, Instant::now()) {
+            sleep_until(end).await;
+        }
+        let started = Instant::now();
+        let answer = write.await?;
+        self.settle(topic).await;
+        ensure!(
+            self.pause_after(topic, started).is_none(),
+            "a write of a transaction to the same topic failed, so the client must send its records again"
+        );
+        Ok(answer)
+    }
+}

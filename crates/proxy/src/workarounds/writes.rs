@@ -1,0 +1,145 @@
+//! Takes a request with records through the workarounds, from its last byte to its answer.
+//!
+//! Faults: the broker stores a record that is too large for any answer, and ignores
+//! `max.message.bytes`. Its compaction keeps an aborted value and deletes the committed one. The proxy
+//! refuses these records.
+
+use anyhow::Result;
+use rivven_protocol::{MAX_MESSAGE_SIZE, Response};
+use sha2::{Digest, Sha256};
+
+use super::idempotence::Position;
+use super::requests::Workarounds;
+use crate::frames::error;
+use crate::log::printable;
+
+/// An answer adds its header, and the record's offset, partition, lengths and time.
+const MAX_READABLE_BYTES: usize = MAX_MESSAGE_SIZE - 40;
+
+/// What is known about a request whose records have streamed through.
+pub(crate) struct Records {
+    pub(crate) topic: String,
+    pub(crate) partition: Option<u32>,
+    /// The number of records, if the request is a batch.
+    pub(crate) batch: Option<u32>,
+    /// The bytes of key and value of the largest record.
+    pub(crate) largest: usize,
+    pub(crate) transaction: Option<String>,
+    pub(crate) sequence: Option<Sequence>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Sequence {
+    pub(crate) producer: u64,
+    pub(crate) epoch: u16,
+    pub(crate) number: i32,
+    /// The SHA-256 of the encoded keys and values.
+    pub(crate) content: [u8; 32],
+}
+
+impl Workarounds {
+    /// `store` completes the request at the broker, as one without a producer, and returns the answer.
+    pub(crate) async fn write(
+        &self,
+        records: &Records,
+        store: impl Future<Output = Result<Response>>,
+    ) -> Result<Response> {
+        if let Some(refusal) = self.check_size(records).await? {
+            return Ok(refusal);
+        }
+        let (topic, transactions) = (records.topic.as_str(), &self.transactions);
+        let Some(sequence) = records.sequence else {
+            return transactions.write_outside(topic, store).await;
+        };
+        let mut producer = self.producers.lock(sequence.producer).await;
+        let is_inside = producer.fence(sequence.epoch).and_then(|()| {
+            transactions.includes(sequence.producer, records.transaction.as_deref())
+        });
+        let request = records.fingerprint(sequence);
+        let answer = match (is_inside, producer.find(request)) {
+            (Err(refusal), _) => refusal,
+            (_, Some(position)) => return Ok(records.receipt(sequence, position, true)),
+            (Ok(false), _) => transactions.write_outside(topic, store).await?,
+            (Ok(true), _) if records.batch.is_some() => error(
+                "INVALID_TXN_STATE: a batch cannot be aborted, because the broker does not report its offsets: send single records in a transaction",
+            ),
+            (Ok(true), _) if self.settings.of(topic).await?.is_compacted => error(format!(
+                "INVALID_TXN_STATE: topic {} is compacted, and the broker would replace a committed value by an aborted one: publish to it outside of transactions",
+                printable(topic)
+            )),
+            (Ok(true), _) => {
+                transactions
+                    .write(sequence.producer, topic, sequence.content, store)
+                    .await?
+            }
+        };
+        let (Response::Published { offset, partition }
+        | Response::PublishedBatch {
+            base_offset: offset,
+            partition,
+            ..
+        }) = answer
+        else {
+            return Ok(answer);
+        };
+        producer.remember(request, (partition, offset));
+        Ok(records.receipt(sequence, (partition, offset), false))
+    }
+
+    async fn check_size(&self, records: &Records) -> Result<Option<Response>> {
+        let Records { topic, largest, .. } = records;
+        let problem = if *largest > MAX_READABLE_BYTES {
+            format!("the broker can send only {MAX_READABLE_BYTES} to a consumer: split it")
+        } else if self.options.enforce_max_message_bytes
+            && let Some(limit) = self.settings.of(topic).await?.max_message_bytes
+            && *largest > limit
+        {
+            format!(
+                "topic {topic} allows {limit}: split it, or raise config.maxMessageBytes of the RivvenTopic"
+            )
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(error(format!(
+            "RECORD_TOO_LARGE: a record has {largest} bytes, but {problem}"
+        ))))
+    }
+}
+
+impl Records {
+    fn fingerprint(&self, sequence: Sequence) -> u128 {
+        let hash = Sha256::new_with_prefix(sequence.content)
+            .chain_update(sequence.number.to_be_bytes())
+            .chain_update(self.partition.map_or(-1, i64::from).to_be_bytes())
+            .chain_update(&self.topic)
+            .finalize();
+        u128::from_be_bytes(std::array::from_fn(|index| hash[index]))
+    }
+
+    /// The answer of the kind that the client's request has.
+    fn receipt(
+        &self,
+        sequence: Sequence,
+        (partition, offset): Position,
+        duplicate: bool,
+    ) -> Response {
+        match (self.batch, &self.transaction) {
+            (Some(record_count), _) => Response::IdempotentPublishedBatch {
+                base_offset: offset,
+                partition,
+                record_count,
+                duplicate,
+            },
+            (None, Some(_)) => Response::TransactionalPublished {
+                offset,
+                partition,
+                sequence: sequence.number,
+            },
+            (None, None) => Response::IdempotentPublished {
+                offset,
+                partition,
+                duplicate,
+            },
+        }
+    }
+}

@@ -9,6 +9,7 @@
 pub mod bounds;
 pub mod certificates;
 pub mod process;
+pub mod proxy;
 pub mod seed;
 pub mod servers;
 pub mod wait;

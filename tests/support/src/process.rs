@@ -144,6 +144,14 @@ impl Process {
         format!("/proc/{}/{file}", self.child.id())
     }
 
+    /// The CPU time so far.
+    pub fn cpu_seconds(&self) -> f64 {
+        let stat = std::fs::read_to_string(self.proc("stat")).unwrap();
+        let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+        let ticks = fields.skip(11).take(2).map(|it| it.parse::<f64>().unwrap());
+        ticks.sum::<f64>() / 100.0
+    }
+
     /// The most resident memory so far, in KiB.
     pub fn peak_kib(&self) -> u64 {
         let status = std::fs::read_to_string(self.proc("status")).unwrap();

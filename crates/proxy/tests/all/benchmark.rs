@@ -180,3 +180,62 @@ async fn measure_idle(pod: Pod) {
     );
     assert!(peak < MAX_KIB);
 }
+
+/// The published clients do not set `TCP_QUICKACK`. The ratio to clients that do is only printed.
+#[tokio::test]
+async fn workarounds_are_measured_against_the_bare_broker() {
+    let mut medians = Vec::new();
+    for (load, request) in [
+        ("single records", publish("orders", 0, vec![b'x'; 1024])),
+        (
+            "batches",
+            publish_batch(
+                "orders",
+                0,
+                vec![vec![b'x'; 128]; if scale() > 1 { 100 } else { 10 }],
+            ),
+        ),
+    ] {
+        let pod = Pod::inspecting();
+        let (proxy, broker) = pod.start_with_orders().await;
+        let mut sides = [Vec::new(), Vec::new(), Vec::new()];
+        for client in (1..).take(PRODUCERS) {
+            for (side, address) in sides.iter_mut().zip([pod.broker, pod.listen, pod.broker]) {
+                side.push(tcp(client, address).await);
+            }
+        }
+        let (mut ratios, mut broker_seconds) = ([Vec::new(), Vec::new()], 0.0);
+        for round in 0..scale() * 4 - 3 {
+            let mut rates = [0.0; 3];
+            for side in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
+                let acknowledge = |stream: &TcpStream| {
+                    if side == 2 {
+                        stream.set_quickack(true).unwrap();
+                    }
+                };
+                let before = broker.process.cpu_seconds();
+                rates[side] = throughput(&mut sides[side], &request, acknowledge).await;
+                if side == 1 {
+                    broker_seconds += broker.process.cpu_seconds() - before;
+                }
+            }
+            let [ordinary, proxied, quickack] = rates;
+            println!(
+                "bare {ordinary:.0}, bare with TCP_QUICKACK {quickack:.0}, proxy {proxied:.0} records/s"
+            );
+            ratios[0].push(proxied / ordinary);
+            ratios[1].push(proxied / quickack);
+        }
+        let [ordinary, quickack] = ratios.map(|mut ratios| {
+            ratios.sort_by(f64::total_cmp);
+            ratios[ratios.len() / 2]
+        });
+        let (seconds, peak) = (proxy.cpu_seconds(), proxy.peak_kib());
+        println!(
+            "{load}: median ratio {ordinary:.2}, with TCP_QUICKACK {quickack:.2}; CPU of the proxy {seconds:.2} s, of the broker behind it {broker_seconds:.2} s; peak RSS {peak} KiB"
+        );
+        assert!(peak < MAX_KIB);
+        medians.push(ordinary);
+    }
+    assert!(scale() == 1 || medians.iter().all(|median| *median >= min_ratio()));
+}

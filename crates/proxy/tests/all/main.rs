@@ -3,8 +3,10 @@
 #![cfg(test)]
 
 mod benchmark;
+mod campaign;
 mod certificates;
 mod closing;
+mod examples;
 mod forwarder;
 mod frames;
 mod http;
@@ -15,3 +17,5 @@ mod producers;
 mod published;
 mod rights;
 mod support;
+mod transactions;
+mod workarounds;

@@ -25,6 +25,7 @@ pub(crate) struct Pod {
     pub(crate) ca: Ca,
     pub(crate) client_ca: Ca,
     pub(crate) flags: Vec<&'static str>,
+    pub(crate) broker_settings: Vec<(&'static str, &'static str)>,
     pub(crate) tls: bool,
     pub(crate) mutual: bool,
     pub(crate) dual_stack: bool,
@@ -54,6 +55,7 @@ impl Pod {
             ca: Ca::new("brokers"),
             client_ca: Ca::new("clients"),
             flags: Vec::new(),
+            broker_settings: Vec::new(),
             tls: true,
             mutual: true,
             dual_stack: false,
@@ -133,6 +135,7 @@ impl Pod {
             ),
             ("RIVVEN_RATE_LIMIT_PER_IP", &self.rate_limit.to_string()),
         ];
+        let variables = [&variables[..], &self.broker_settings].concat();
         let addresses = [self.broker, self.broker_http];
         Released::start_at(TempDir::new().unwrap(), addresses, &variables).await
     }

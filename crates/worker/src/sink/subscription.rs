@@ -56,7 +56,8 @@ pub(crate) async fn offsets(
             StartOffset::Timestamp(time) => broker
                 .offset_at(&partition, time.timestamp_millis())
                 .await?
-                .unwrap_or(bounds.end)
+                // The record may be behind an open transaction, before which the partition ends.
+                .map_or(bounds.end, |offset| offset.min(bounds.end))
                 .max(bounds.start),
             StartOffset::Latest if !started.contains(&partition.topic) => bounds.end,
             // A partition that was added after the group started holds only newer records.

@@ -19,6 +19,7 @@ mod pgoutput;
 mod pipeline;
 mod postgres;
 mod program;
+mod proxied;
 mod publishing;
 mod restored;
 mod retries;

@@ -1,25 +1,24 @@
 //! The worker and the backup behind the real proxy, with only the rights that their manuals name.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 
 use rivven_broker_client::scram::Verifier;
+use rivven_test_support::proxy;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 
 use crate::support::backup;
 use crate::support::broker::Broker;
 use crate::support::postgres::Postgres;
-use crate::support::process::{Process, address, output, until};
+use crate::support::process::{Process, output, until};
 use crate::support::receiver::Receiver;
 use crate::support::worker::{Worker, sink};
 
 struct Proxy {
     address: SocketAddr,
-    _process: Process,
+    _running: proxy::Proxy,
     folder: TempDir,
 }
 
@@ -50,30 +49,15 @@ fn policy() -> Value {
 
 impl Proxy {
     async fn start(broker: &Broker) -> Self {
-        let program = Path::new(env!("CARGO_BIN_EXE_rivven-worker")).with_file_name("rivven-proxy");
-        assert!(program.exists(), "run cargo build -p rivven-proxy");
-        let (folder, address, http) = (TempDir::new().unwrap(), address(), address());
+        let folder = TempDir::new().unwrap();
         std::fs::write(folder.path().join("policy"), policy().to_string()).unwrap();
         std::fs::write(folder.path().join("password"), "pencil\n").unwrap();
-        let mut command = Command::new(program);
-        command.current_dir(&folder).args([
-            &format!("--listen={address}"),
-            &format!("--http-listen={http}"),
-            &format!("--broker={}", broker.address),
-            &format!("--broker-http={}", broker.api),
-            "--state-dir=.",
-            "--access=policy",
-            "--max-connections-per-ip=100",
-        ]);
-        let mut process = Process::start(command, Signal::KILL);
-        until("the proxy", async || {
-            process.assert_running();
-            TcpStream::connect(address).await.ok()
-        })
-        .await;
+        let access = format!("--access={}", folder.path().join("policy").display());
+        let running =
+            proxy::Proxy::start(env!("CARGO_BIN_EXE_rivven-worker"), broker, &[&access]).await;
         Self {
-            address,
-            _process: process,
+            address: running.address,
+            _running: running,
             folder,
         }
     }

@@ -2,6 +2,7 @@
 //! builds (`RIVVEN_WORKER`, `RIVVEN_RELEASED_BROKER`) and an idle machine.
 
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -10,12 +11,13 @@ use chrono::Utc;
 use futures::future::join_all;
 use rivven_protocol::{BatchRecord, MessageData, Request, Response};
 use rivven_test_support::bounds;
+use rivven_test_support::proxy::Proxy;
 use serde_json::{Value, json};
 
 use crate::benchmark::MAX_MIB;
 use crate::support::broker::Broker;
 use crate::support::postgres::Postgres;
-use crate::support::process::output;
+use crate::support::process::{Process, output};
 use crate::support::relay::accepted;
 use crate::support::worker::Worker;
 
@@ -90,6 +92,23 @@ fn insert(database: &Postgres, table: &str, rows: u32) {
     ));
 }
 
+fn rows_or(default: u32) -> u32 {
+    std::env::var("RIVVEN_BENCHMARK_ROWS").map_or(default, |rows| rows.parse().unwrap())
+}
+
+/// Creates a table and its topic, and returns their source.
+async fn prepare(broker: &Broker, database: &Postgres, table: &str, partitions: u32) -> Value {
+    database.sql(&format!(
+        "CREATE TABLE {table} (id serial PRIMARY KEY, customer_id int, note text)"
+    ));
+    broker.create(table, partitions).await;
+    let mut source = database.source(&json!([table]));
+    source["topic"] = json!(table);
+    source["config"]["slot_name"] = json!(table);
+    source["config"]["publication_name"] = json!(table);
+    source
+}
+
 struct Run {
     rate: f64,
     peak_mib: u64,
@@ -97,11 +116,17 @@ struct Run {
 }
 
 /// Times a worker from its start until the broker has the last row. The topic is named after the table.
-async fn run(broker: &Broker, database: &Postgres, source: &Value, table: &str, rows: u32) -> Run {
+async fn run(
+    (broker, address): (&Broker, SocketAddr),
+    database: &Postgres,
+    source: &Value,
+    table: &str,
+    rows: u32,
+) -> Run {
     let started = Utc::now().timestamp_millis();
     // With the default number of connections.
     let config =
-        json!({ "broker": { "bootstrap_servers": [broker.address] }, "sources": { "in": source } });
+        json!({ "broker": { "bootstrap_servers": [address] }, "sources": { "in": source } });
     let mut worker = Worker::start(broker, config);
     worker.processed("in", rows.into()).await;
     worker.reports("in", |it| it["copy"].is_null()).await;
@@ -132,10 +157,7 @@ async fn run(broker: &Broker, database: &Postgres, source: &Value, table: &str, 
 #[tokio::test]
 async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
-    let rows = std::env::var("RIVVEN_BENCHMARK_ROWS")
-        .map_or(if is_full { 240_000 } else { 200 }, |rows| {
-            rows.parse().unwrap()
-        });
+    let rows = rows_or(if is_full { 240_000 } else { 200 });
     let broker = if is_full {
         Broker::start_alone().await
     } else {
@@ -150,14 +172,7 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     let mut holds = true;
     for partitions in [1, 6] {
         let table = &format!("orders{partitions}");
-        database.sql(&format!(
-            "CREATE TABLE {table} (id serial PRIMARY KEY, customer_id int, note text)"
-        ));
-        broker.create(table, partitions).await;
-        let mut source = database.source(&json!([table]));
-        source["topic"] = json!(table);
-        source["config"]["slot_name"] = json!(table);
-        source["config"]["publication_name"] = json!(table);
+        let mut source = prepare(&broker, &database, table, partitions).await;
         for (work, ordering, rows) in [
             ("copy", None, rows),
             ("stream, `ordering: row`", Some("row"), rows),
@@ -190,7 +205,7 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
                 rate,
                 peak_mib,
                 records,
-            } = run(&broker, &database, &source, table, rows).await;
+            } = run((&broker, broker.address), &database, &source, table, rows).await;
             let mut comparison = " | ".to_owned();
             if is_compared {
                 let topic = format!("bare{}", lines.len());
@@ -210,4 +225,53 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
         holds || !is_full,
         "each ratio must be at least {least:.2}, and the memory below {MAX_MIB} MiB"
     );
+}
+
+#[tokio::test]
+async fn a_source_is_about_as_fast_through_the_proxy() {
+    let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
+    let (pairs, rows) = if is_full {
+        (5, rows_or(40_000))
+    } else {
+        (1, 200)
+    };
+    let broker = Broker::start_on_disk().await;
+    let proxy = Proxy::start(env!("CARGO_BIN_EXE_rivven-worker"), &broker, &[]).await;
+    let (database, mut ratios) = (Postgres::start("").await, Vec::new());
+    for pair in 0..pairs {
+        let (mut rates, mut seconds) = ([0.0; 2], [[0.0; 2]; 2]);
+        for side in [pair % 2, 1 - pair % 2] {
+            let (table, address) = (
+                &format!("orders{pair}{side}"),
+                [broker.address, proxy.address][side],
+            );
+            let mut source = prepare(&broker, &database, table, 1).await;
+            source["config"]["ordering"] = json!("row");
+            let cpu = || [&broker.process, &proxy.process].map(Process::cpu_seconds);
+            // The first run copies the table, so that the second one streams.
+            for rows in [100, rows] {
+                insert(&database, table, rows);
+                let before = cpu();
+                rates[side] = run((&broker, address), &database, &source, table, rows)
+                    .await
+                    .rate;
+                seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
+            }
+            database
+                .wait_for("NOT bool_or(active) FROM pg_replication_slots")
+                .await;
+            database.sql(&format!("SELECT pg_drop_replication_slot('{table}')"));
+        }
+        let ([bare, proxied], [of_broker, of_proxy]) = (rates, seconds[1]);
+        println!(
+            "bare {bare:.0} rows/s, proxy {proxied:.0} rows/s; CPU of the proxy {of_proxy:.2} s, of the broker behind it {of_broker:.2} s"
+        );
+        ratios.push(proxied / bare);
+    }
+    ratios.sort_by(f64::total_cmp);
+    let (median, peak) = (ratios[pairs / 2], proxy.process.peak_kib());
+    println!(
+        "{rows} rows with `ordering: row`: ratio {median:.2} (median of {pairs}), peak RSS of the proxy {peak} KiB"
+    );
+    assert!(peak < 32 * 1024 && (!is_full || median >= bounds::limit(0.9, 0.3)));
 }

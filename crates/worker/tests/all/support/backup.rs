@@ -1,5 +1,6 @@
 //! An archive of `rivven-backup`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -28,19 +29,23 @@ impl Archive {
         Self(data_directory())
     }
 
-    fn saving(&self, how: &str, broker: &Broker) -> Command {
+    fn saving(&self, how: &str, address: SocketAddr) -> Command {
         let mut command = program();
-        command.args([how, "--broker", &broker.address.to_string(), "--output"]);
+        command.args([how, "--broker", &address.to_string(), "--output"]);
         command.arg(self.0.path());
         command
     }
 
     pub(crate) fn create(&self, broker: &Broker) {
-        output(&mut self.saving("create", broker));
+        self.create_at(broker.address);
+    }
+
+    pub(crate) fn create_at(&self, address: SocketAddr) {
+        output(&mut self.saving("create", address));
     }
 
     pub(crate) fn follow(&self, broker: &Broker) -> Process {
-        let mut command = self.saving("follow", broker);
+        let mut command = self.saving("follow", broker.address);
         command.args(["--interval-seconds", "1"]);
         Process::start(command, Signal::KILL)
     }

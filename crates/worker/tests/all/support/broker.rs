@@ -49,6 +49,14 @@ impl Broker {
         Self::with_permits(MAX_TESTS).await
     }
 
+    /// Starts a broker whose syncs take time.
+    pub(crate) async fn start_on_disk() -> Self {
+        Self {
+            _permit: TESTS.acquire().await.unwrap(),
+            released: Released::start(TempDir::new().unwrap()).await,
+        }
+    }
+
     async fn with_permits(count: u32) -> Self {
         let permit = TESTS.acquire_many(count).await.unwrap();
         Self {

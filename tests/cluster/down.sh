@@ -49,9 +49,7 @@ done
 [ ! -f "$STATE/run/max_user_instances" ] || cat "$STATE/run/max_user_instances" >/proc/sys/fs/inotify/max_user_instances
 # These files are outside the state, because their folders cannot be configured.
 find /var/log/containers -lname "$STATE/*" -delete 2>/dev/null
-for task in "$STATE"/run/node-*/containerd/io.containerd.runtime.v2.task/k8s.io/*; do
-  [ ! -d "$task" ] || rm -f /var/lib/cni/results/*-"${task##*/}"-* $(grep -sho '/run/containerd/s/[0-9a-f]*' "$task"/{address,bootstrap.json})
-done
+for run in "$STATE"/run/node-*; do forget_tasks "$run"; done
 rm -rf "$STATE" "$POSTGRES"
 left=$(cgroups; ls -d "$STATE" "/run/netns/$NETNS" "/sys/class/net/$LINK" 2>/dev/null)
 [ -z "$left" ] || { printf 'These could not be removed. End what uses them, and try again as root:\n%s\n' "$left" >&2 && exit 1; }

@@ -29,10 +29,20 @@ start() {
 }
 # The processes of all containers, also of those whose runtime was killed: those in the cgroups of the cluster's nodes.
 # The kernel lists one that this shell cannot see as 0, by which `kill` would understand the caller's own process group.
-contained() {
+contained() { # [root] [node number]
   local groups=${1:-/sys/fs/cgroup}
-  find "$groups"/*/"$NETNS"-[0-9]* "$groups"/"$NETNS"-[0-9]* -name cgroup.procs -exec cat {} + 2>/dev/null | awk '$1 > 1' | sort -u
+  find "$groups"/*/"$NETNS"-[0-9]* "$groups"/"$NETNS"-[0-9]* -path "*/$NETNS-${2:-*}/*" -name cgroup.procs -exec cat {} + 2>/dev/null | awk '$1 > 1' | sort -u
 }
+# Removes what the containers of a node have left outside the state, in folders that cannot be configured.
+forget_tasks() { # the node's folder in $STATE/run
+  local task
+  for task in "$1"/containerd/io.containerd.runtime.v2.task/k8s.io/*; do
+    # shellcheck disable=SC2046 # The list of sockets is split on purpose.
+    [ ! -d "$task" ] || rm -f /var/lib/cni/results/*-"${task##*/}"-* $(grep -sho '/run/containerd/s/[0-9a-f]*' "$task"/{address,bootstrap.json})
+  done
+}
+# Each kubelet reaches the API server at an address of its own, so that a firewall rule can cut off one node.
+api_address() { echo "127.0.1.$1"; }
 admin() { in_ns "$BIN/kubectl" --kubeconfig "$STATE/admin.conf" "$@"; }
 # Fails with the end of the log if one of the servers that `start` has started has exited.
 servers_run() {
@@ -83,11 +93,11 @@ certificate() { # name subject [subjectAltName]
   openssl x509 -req -in "$1.csr" -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 8)" -days 365 -out "$1.crt" \
     -extfile <(echo "extendedKeyUsage=serverAuth,clientAuth"; [ -z "${3:-}" ] || echo "subjectAltName=$3") 2>/dev/null
 }
-kubeconfig() { # user file
+kubeconfig() { # user file [address]
   cat >"$2" <<Y
 apiVersion: v1
 kind: Config
-clusters: [{name: rivven-$RIVVEN_CLUSTER, cluster: {server: "https://$NODE_IP:6443", certificate-authority-data: $(base64 -w0 ca.crt)}}]
+clusters: [{name: rivven-$RIVVEN_CLUSTER, cluster: {server: "https://${3:-$NODE_IP}:6443", ${3:+tls-server-name: localhost, }certificate-authority-data: $(base64 -w0 ca.crt)}}]
 users: [{name: $1, user: {client-certificate-data: $(base64 -w0 "$1.crt"), client-key-data: $(base64 -w0 "$1.key")}}]
 contexts: [{name: rivven-$RIVVEN_CLUSTER, context: {cluster: rivven-$RIVVEN_CLUSTER, user: $1}}]
 current-context: rivven-$RIVVEN_CLUSTER

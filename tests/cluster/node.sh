@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Adds a node to a cluster: a containerd and a kubelet of its own, with every image that the first node has.
-# Nothing happens if it is there.
+# After `power-off.sh`, it boots the node again. Nothing happens if the node runs.
 # Usage: node.sh NUMBER
 . "$(dirname "$0")/lib.sh"
 number=$1
@@ -10,13 +10,20 @@ run=$STATE/run/$node home=$STATE/$node
 port=$((10250 + 10 * (number - 1)))
 # The pods of a node are in a group of its own: a kubelet removes those that it does not know.
 group=$NETNS-$number
-node_ready() { [ "$(admin get node "$node" -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}')" = True ]; }
-node_ready 2>/dev/null && exit
+[ ! -e "$STATE/run/kubelet-$number.pid" ] || exit 0
+# After a short power cut, the node is still Ready from before.
+booted=$(date -u +%FT%TZ)
+node_ready() {
+  local ready
+  ready=$(admin get node "$node" -o jsonpath='{range .status.conditions[?(@.type=="Ready")]}{.status} {.lastHeartbeatTime}{end}')
+  [[ $ready == True* && ! ${ready#* } < $booted ]]
+}
+images_of() { ctr -a "$STATE/run/$1/containerd.sock" -n k8s.io images ls | awk 'NR > 1 && !/^sha256:/ {print $1, $3}' | sort; }
 mkdir -p "$home/kubelet" "$run"
 (
   cd "$STATE/pki"
   certificate "$node" "/O=system:nodes/CN=system:node:$node" "DNS:$node,IP:$NODE_IP"
-  kubeconfig "$node" "$home/kubelet.conf"
+  kubeconfig "$node" "$home/kubelet.conf" "$(api_address "$number")"
 )
 cat >"$home/containerd.toml" <<Y
 version = 2
@@ -48,8 +55,9 @@ await "containerd" test -S "$run/containerd.sock"
 if [ "$number" = 1 ]; then
   # catatonit is a static init; `catatonit -P` is what a pause container is.
   CMD=-P "$here/image.sh" localhost/pause:1 /catatonit 65535 "$RUNTIME/usr/bin/catatonit=/catatonit"
-else
-  mapfile -t images < <(ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images ls -q | grep -v '^sha256:')
+fi
+mapfile -t images < <(comm -23 <(images_of node-1) <(images_of "$node") | cut -d ' ' -f 1)
+if ((${#images[@]})); then
   ctr -a "$STATE/run/node-1/containerd.sock" -n k8s.io images export "$home/images.tar" "${images[@]}"
   ctr -a "$run/containerd.sock" -n k8s.io images import "$home/images.tar" >/dev/null
   rm "$home/images.tar"
@@ -89,5 +97,5 @@ settings=$(cd /proc/sys && grep -s . vm/{overcommit_memory,panic_on_oom} kernel/
 restore_settings() { while IFS=: read -r name value; do echo "$value" >"/proc/sys/$name"; done <<<"$settings"; }
 trap restore_settings EXIT
 start "kubelet-$number" "$RIVVEN_KUBERNETES/kubelet" --config="$home/kubelet.yaml" --kubeconfig="$home/kubelet.conf" --root-dir="$home/kubelet" \
-  --cert-dir="$home/certs" --hostname-override="$node" --node-ip="$NODE_IP" 9<&-
+  --cert-dir="$home/certs" --hostname-override="$node" --node-ip="$NODE_IP" --node-labels="topology.kubernetes.io/zone=zone-$number" 9<&-
 await "a Ready node" node_ready

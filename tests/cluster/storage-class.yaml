@@ -1,4 +1,4 @@
-# Both are served by tests/e2e/src/bin/volumes.rs, which runs beside the cluster.
+# All are served by tests/volumes, which runs beside the cluster.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
@@ -24,5 +24,15 @@ kind: StorageClass
 metadata:
   name: fast-ssd
 provisioner: rivven.io/local
+reclaimPolicy: Delete
+volumeBindingMode: WaitForFirstConsumer
+---
+# Only one node can reach such a volume. Those of the other classes move with their pod, like network volumes.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: rivven-node-disk
+provisioner: rivven.io/local
+allowVolumeExpansion: true
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer

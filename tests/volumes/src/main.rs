@@ -4,7 +4,9 @@
 //! `local` volume, for which kubelet applies `fsGroup`. Expanding a claim grows the image, the device
 //! and the file system, then reports the new capacity.
 //!
-//! The other storage class provides folders. They have no size limit and cannot expand, but avoid the
+//! Every node can reach a volume, unless its class stands for the disk of one node.
+//!
+//! The other storage classes provide folders. They have no size limit and cannot expand, but avoid the
 //! overhead of a second file system.
 
 use std::collections::BTreeMap;
@@ -25,10 +27,13 @@ use kube_quantity::ParsedQuantity;
 use serde_json::json;
 
 const IMAGES: &str = "rivven-local";
+/// Images that only the node of their first pod can reach.
+const NODE_DISKS: &str = "rivven-node-disk";
 const FOLDERS: &str = "rivven-folder";
 /// The storage class that Rivven's examples use. Its volumes are folders.
 const OF_EXAMPLES: &str = "fast-ssd";
 const PROVISIONER: &str = "rivven.io/local";
+const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// The smallest size of an XFS file system.
 const LEAST: u64 = 300 << 20;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
@@ -135,7 +140,7 @@ async fn serve_claim(claim: &PersistentVolumeClaim, provisioner: &Provisioner) -
     let class = spec
         .storage_class_name
         .as_deref()
-        .filter(|class| [IMAGES, FOLDERS, OF_EXAMPLES].contains(class));
+        .filter(|class| [IMAGES, NODE_DISKS, FOLDERS, OF_EXAMPLES].contains(class));
     let Some(class) = class.filter(|_| claim.metadata.deletion_timestamp.is_none()) else {
         return Ok(Action::await_change());
     };
@@ -161,11 +166,7 @@ async fn serve_claim(claim: &PersistentVolumeClaim, provisioner: &Provisioner) -
             }
         }
         // WaitForFirstConsumer: the scheduler names the node once a pod needs the volume.
-        _ if claim
-            .annotations()
-            .contains_key("volume.kubernetes.io/selected-node")
-            && spec.volume_name.is_none() =>
-        {
+        _ if claim.annotations().contains_key(SELECTED_NODE) && spec.volume_name.is_none() => {
             provision(claim, provisioner, class, wanted).await?;
         }
         _ => {}
@@ -194,7 +195,7 @@ async fn provision(
     );
     fs::create_dir_all(&mount)?;
     // If creating the PersistentVolume failed, the retry must not overwrite the mounted image.
-    if class == IMAGES && !mounted(&mount) {
+    if [IMAGES, NODE_DISKS].contains(&class) && !mounted(&mount) {
         fs::File::create(&image)?.set_len(size.max(LEAST))?;
         run(Command::new("mkfs.xfs").args(["-q", "-K"]).arg(&image))?;
         let _one_at_a_time = provisioner.devices.lock().await;
@@ -202,6 +203,13 @@ async fn provision(
         run(Command::new("losetup").arg(&device).arg(&image))?;
         run(Command::new("mount").arg(&device).arg(&mount))?;
     }
+    let nodes = if class == NODE_DISKS {
+        let node = claim.annotations().get(SELECTED_NODE);
+        json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": [node] })
+    } else {
+        // Every node is on this machine.
+        json!({ "key": "kubernetes.io/hostname", "operator": "Exists" })
+    };
     let volume = serde_json::from_value(json!({
         "metadata": { "name": name, "annotations": { "pv.kubernetes.io/provisioned-by": PROVISIONER } },
         "spec": {
@@ -214,10 +222,7 @@ async fn provision(
                 "apiVersion": "v1", "kind": "PersistentVolumeClaim",
                 "name": claim.name_any(), "namespace": claim.namespace(), "uid": claim.uid(),
             },
-            "nodeAffinity": { "required": { "nodeSelectorTerms": [
-                // Every node is on this machine.
-                { "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "Exists" }] },
-            ] } },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [nodes] }] } },
         },
     }))?;
     volumes.create(&PostParams::default(), &volume).await?;

@@ -48,6 +48,8 @@ const WITH_WORKERS: [&str; 6] = [
     "pipeline::",
     "postgres::",
 ];
+/// The module that makes nodes fail. It needs a bucket and a database.
+const ON_NODES: &str = "alone::nodes::";
 /// The module that needs network policies to be enforced.
 const WITH_NETWORK_POLICIES: &str = "alone::network_policies::";
 
@@ -94,6 +96,9 @@ pub(super) fn one_at_a_time(tests: &[Test], names: &[String], show: Show) -> Res
         .any(|name| name.starts_with(WITH_NETWORK_POLICIES))
     {
         tools::network_policies()?;
+    }
+    if names.iter().any(|name| name.starts_with(ON_NODES)) {
+        tools::for_pipelines()?;
     }
     no_operator_is_left()?;
     show(&format!(

@@ -21,6 +21,7 @@ mod login;
 mod manual;
 mod model;
 mod monitoring;
+mod nodes;
 mod one_broker;
 mod operator;
 mod own_objects;

@@ -49,8 +49,8 @@ async fn the_only_broker_keeps_running_if_its_new_pod_cannot_start() -> Result<(
     place.as_wanted("x").await?;
     place
         .shell(
-            "kubectl create quota q --hard=limits.memory=1Gi
-        kubectl wait quota/q --timeout=3m --for=jsonpath='{.status.used.limits\\.memory}'=544Mi",
+            "kubectl create quota q --hard=limits.memory=1280Mi
+        kubectl wait quota/q --timeout=3m --for=jsonpath='{.status.used.limits\\.memory}'=800Mi",
         )
         .await?;
     let before = place.pods("x").await?;

@@ -127,7 +127,7 @@ async fn mutual_tls_is_turned_on_renewed_and_turned_off() -> Result<()> {
         .shell("kubectl get pod rivven-x-0 -o jsonpath={..restartCount}")
         .await?;
     ensure!(
-        place.pods("x").await? == before && restarts == "0 0 0",
+        place.pods("x").await? == before && restarts == "0 0 0 0",
         "restarts: {restarts}"
     );
 

@@ -6,6 +6,7 @@ mod hostile;
 mod lease;
 mod many;
 mod network_policies;
+mod nodes;
 mod operator;
 mod quiet;
 mod rollout;

@@ -6,11 +6,13 @@ use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::ResourceExt;
 use kube::api::DeleteParams;
-use rivven_e2e::{broker, wait};
+use rivven_e2e::{broker, operator, wait};
 use rivven_operator::api::RivvenCluster;
 use serde_json::json;
 
 use super::Installation;
+use crate::nodes::outage::{NodeFault, Outage};
+use crate::nodes::{Declaration, Volumes};
 use crate::pipeline::kill_worker;
 use crate::soak::parts::Part;
 use crate::soak::{BROKER, CLAIM};
@@ -27,10 +29,11 @@ pub enum Fault {
     StopDatabase,
     RenewCertificate,
     ExpandVolume,
+    Node(NodeFault),
 }
 
 impl Fault {
-    pub const ALL: [Self; 10] = [
+    const ON_ONE_NODE: [Self; 10] = [
         Self::KillBroker,
         Self::KillSource,
         Self::KillSink,
@@ -43,10 +46,16 @@ impl Fault {
         Self::ExpandVolume,
     ];
 
+    /// Returns the faults of one round.
+    pub fn all(volumes: Option<Volumes>) -> Vec<Self> {
+        let of_nodes = volumes.into_iter().flat_map(NodeFault::all).map(Self::Node);
+        Self::ON_ONE_NODE.into_iter().chain(of_nodes).collect()
+    }
+
     /// Returns a sequence of faults in rounds. Each round has every fault once, in random order.
-    pub fn sequence(count: u32, random: &mut fastrand::Rng) -> Vec<Self> {
+    pub fn sequence(all: &[Self], count: u32, random: &mut fastrand::Rng) -> Vec<Self> {
         let round = || {
-            let mut round = Self::ALL;
+            let mut round = all.to_vec();
             random.shuffle(&mut round);
             round
         };
@@ -55,14 +64,17 @@ impl Fault {
     }
 }
 
-impl Installation {
+impl Installation<'_> {
     pub(super) async fn apply(&self, fault: Fault, random: &mut fastrand::Rng) -> Result<()> {
-        let place = &self.place;
+        let place = self.place;
         match fault {
             Fault::KillBroker => self.kill(Part::Broker).await,
             Fault::KillSource => kill_worker(place, "source/").await,
             Fault::KillSink => kill_worker(place, "sink/").await,
             Fault::KillFollower => self.kill(Part::Follower).await,
+            Fault::KillOperator if self.volumes.is_some() => {
+                operator::everywhere(&place.client).kill().await
+            }
             Fault::KillOperator => place.operator()?.kill().await,
             Fault::LoseVolume => self.lose_volume().await,
             Fault::StopStore => {
@@ -77,16 +89,32 @@ impl Installation {
             }
             Fault::RenewCertificate => self.renew_certificate().await,
             Fault::ExpandVolume => self.expand_volume().await,
+            Fault::Node(fault) => {
+                let (producer, volumes) = self
+                    .producer
+                    .as_ref()
+                    .zip(self.volumes)
+                    .context("several nodes")?;
+                let declaration = if random.bool() {
+                    Declaration::Taint
+                } else {
+                    Declaration::Deletion
+                };
+                Outage::of_broker(place, producer, volumes)
+                    .await?
+                    .inject(fault, declaration)
+                    .await
+            }
         }
     }
 
     /// Kills the first container of a running pod.
     async fn kill(&self, part: Part) -> Result<()> {
         let pod = wait::patiently(&format!("a {} to kill", part.name()), || async {
-            let Some(pod) = part.pod(&self.place).await? else {
+            let Some(pod) = part.pod(self.place).await? else {
                 return Ok(None);
             };
-            let killed = broker::kill(&self.place, &pod.name_any()).await;
+            let killed = broker::kill(self.place, &pod.name_any()).await;
             Ok(killed.ok().map(|()| pod))
         })
         .await?;
@@ -101,7 +129,7 @@ impl Installation {
 
     /// Deletes the claim and the broker, and waits until the cluster reports the loss.
     async fn lose_volume(&self) -> Result<()> {
-        let (claims, place) = (self.place.api::<PersistentVolumeClaim>(), &self.place);
+        let (claims, place) = (self.place.api::<PersistentVolumeClaim>(), self.place);
         Part::Broker.running(place).await?;
         let lost = claims.get(CLAIM).await?.uid();
         let delete = format!("kubectl delete --wait=false pvc/{CLAIM} pod/{BROKER}");

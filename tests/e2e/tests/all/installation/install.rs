@@ -14,6 +14,9 @@ use super::store::Store;
 use super::{CONNECT, Installation};
 use crate::certificates::issuer;
 use crate::http_server;
+use crate::nodes::outage::DELAY;
+use crate::nodes::producer::Producer;
+use crate::nodes::{self, Volumes};
 use crate::postgres::database;
 use crate::soak::client::Client;
 use crate::soak::{ISSUER, PARTITIONS};
@@ -30,12 +33,12 @@ const SCHEMA: &str = "
     INSERT INTO orders (id, total) SELECT generate_series(1, 100), 0;
     INSERT INTO customers (id, total) SELECT generate_series(1, 100), 0";
 
-impl Installation {
-    pub(super) async fn install() -> Result<Self> {
+impl<'a> Installation<'a> {
+    /// With `volumes`, everything but the operator runs on the nodes that fail.
+    pub(super) async fn install(place: &'a Place, volumes: Option<Volumes>) -> Result<Self> {
         let began = Instant::now();
-        let place = Place::with_operator("installation", &["resyncSeconds=5"]).await?;
-        issuer(&place, ISSUER).await?;
-        place.cluster("x", cluster()?).await?;
+        issuer(place, ISSUER).await?;
+        place.cluster("x", cluster(volumes)?).await?;
         for (table, retention) in TABLES {
             // The test's client is known by its certificate.
             let acls = json!([{ "principal": "user:client", "operations": ["Read"] }]);
@@ -43,10 +46,10 @@ impl Installation {
             place.topic(&format!("cdc.{table}"), "x", topic).await?;
         }
         let (database, store, client, (url, receiver)) = tokio::try_join!(
-            database(&place, "postgres-credentials"),
-            Store::start(&place),
-            Client::new(&place),
-            http_server::start(&place),
+            database(place, "postgres-credentials"),
+            Store::start(place),
+            Client::new(place),
+            http_server::start(place),
         )?;
         database.sql(SCHEMA).await?;
         for (table, _) in TABLES {
@@ -54,9 +57,15 @@ impl Installation {
                 .topic_is(&format!("cdc.{table}"), Phase::Ready)
                 .await?;
         }
-        tokio::try_join!(
-            create_connect(&place, &store, &url),
-            create_backup(&place, &store)
+        let (producer, (), ()) = tokio::try_join!(
+            async {
+                match volumes {
+                    Some(_) => Producer::with_login(place, client.clone()).await.map(Some),
+                    None => Ok(None),
+                }
+            },
+            create_connect(place, &store, &url, volumes),
+            create_backup(place, &store)
         )?;
         let installation = Self {
             place,
@@ -64,6 +73,8 @@ impl Installation {
             store,
             client,
             receiver,
+            producer,
+            volumes,
             began,
         };
         installation.report("installed");
@@ -71,19 +82,28 @@ impl Installation {
     }
 }
 
-fn cluster() -> Result<Value> {
+fn cluster(volumes: Option<Volumes>) -> Result<Value> {
     let sample = include_str!("../../../../../deploy/samples/production.yaml");
     let mut spec = serde_saphyr::from_multiple::<Value>(sample)?[0]["spec"].take();
-    let rebuild = json!({ "backupRef": { "name": "x" }, "mode": "Automatic", "delaySeconds": 5 });
+    let rebuild =
+        json!({ "backupRef": { "name": "x" }, "mode": "Automatic", "delaySeconds": DELAY });
     spec["storage"] = json!({ "deleteExpired": "ManagedTopics", "rebuild": rebuild });
     spec["auth"] = json!({ "enabled": true, "mechanism": "mtls", "rbac": { "enabled": true } });
     spec["maintenanceWindows"] = json!([]);
     spec["config"]["logSegmentBytes"] = json!(1 << 20);
     spec["resources"] = json!({ "requests": { "cpu": "50m", "memory": "64Mi" } });
+    if let Some(volumes) = volumes {
+        volumes.configure(&mut spec);
+    }
     Ok(spec)
 }
 
-async fn create_connect(place: &Place, store: &Store, receiver: &str) -> Result<()> {
+async fn create_connect(
+    place: &Place,
+    store: &Store,
+    receiver: &str,
+    volumes: Option<Volumes>,
+) -> Result<()> {
     let login = [
         ("endpoint", store.url.as_str()),
         ("prefix", &place.namespace),
@@ -107,12 +127,15 @@ async fn create_connect(place: &Place, store: &Store, receiver: &str) -> Result<
         "startOffset": "earliest", "httpSink": { "url": receiver },
     });
     spec["sinks"] = json!([bucket, webhook]);
+    if volumes.is_some() {
+        spec["affinity"] = nodes::affinity();
+    }
     place.pipeline(CONNECT, "x", spec).await?;
     let ready = place.pipeline_reports(CONNECT, |status| status.phase == Some(Phase::Ready));
     ready.await.map(drop)
 }
 
-async fn create_backup(place: &Place, store: &Store) -> Result<()> {
+pub async fn create_backup(place: &Place, store: &Store) -> Result<()> {
     let login = [
         ("AWS_ENDPOINT_URL", store.url.as_str()),
         ("AWS_ALLOW_HTTP", "true"),

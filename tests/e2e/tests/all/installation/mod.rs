@@ -3,11 +3,12 @@
 //! same rows.
 //!
 //! `RIVVEN_FAULTS=50 PROPTEST_RNG_SEED=7 cargo xtask e2e installation::` runs a longer sequence.
+//! `alone::nodes::` runs it on three nodes, which fail too.
 
 mod faults;
-mod install;
+pub mod install;
 mod rows;
-mod store;
+pub mod store;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -23,6 +24,8 @@ use self::faults::Fault;
 use self::store::Store;
 
 use crate::http_server::Requests;
+use crate::nodes::Volumes;
+use crate::nodes::producer::Producer;
 use crate::soak::client::Client;
 
 const CONNECT: &str = "cdc";
@@ -44,35 +47,54 @@ const WRITER: &str = "
         END LOOP;
     END $$";
 
-struct Installation {
-    place: Place,
+struct Installation<'a> {
+    place: &'a Place,
     database: Postgres,
     store: Store,
     client: Client,
     receiver: Arc<Mutex<Requests>>,
+    /// Only on several nodes: a producer that cannot publish its records again, and the kind of volumes.
+    producer: Option<Producer>,
+    volumes: Option<Volumes>,
     began: Instant,
 }
 
 #[tokio::test]
 async fn database_topic_bucket_and_http_sink_hold_the_same_rows_after_faults() -> Result<()> {
-    let count = match std::env::var("RIVVEN_FAULTS") {
-        Ok(count) => count.parse().context("RIVVEN_FAULTS")?,
-        Err(_) => u32::try_from(Fault::ALL.len())?,
+    let place = Place::with_operator("installation", &["resyncSeconds=5"]).await?;
+    campaign(&place, None, "RIVVEN_FAULTS").await?;
+    place.done().await
+}
+
+/// Injects each fault once, or as many as the environment `variable` says. With `volumes`, nodes fail too.
+pub async fn campaign(
+    place: &Place,
+    volumes: Option<Volumes>,
+    variable: &'static str,
+) -> Result<()> {
+    let all = Fault::all(volumes);
+    let count = match std::env::var(variable) {
+        Ok(count) => count.parse().context(variable)?,
+        Err(_) => u32::try_from(all.len())?,
     };
     let mut random = fastrand::Rng::with_seed(seed(count));
-    let installation = Box::pin(Installation::install()).await?;
-    let result = Box::pin(installation.run(count, &mut random)).await;
+    let faults = Fault::sequence(&all, count, &mut random);
+    let installation = Box::pin(Installation::install(place, volumes)).await?;
+    let run = Box::pin(installation.run(faults, &mut random));
+    let result = match &installation.producer {
+        Some(producer) => producer.during(place, run).await,
+        None => run.await,
+    };
     if result.is_err() {
         installation.describe().await;
     }
-    result?;
-    installation.place.done().await
+    result
 }
 
-impl Installation {
-    async fn run(&self, count: u32, random: &mut fastrand::Rng) -> Result<()> {
+impl Installation<'_> {
+    async fn run(&self, faults: Vec<Fault>, random: &mut fastrand::Rng) -> Result<()> {
         let faults = async {
-            for fault in Fault::sequence(count, random) {
+            for fault in faults {
                 // Inject the fault at a random point of the backup, checkpoint and sink intervals.
                 tokio::time::sleep(Duration::from_millis(random.u64(..5000))).await;
                 self.report(&format!("{fault:?}"));
@@ -122,6 +144,9 @@ impl Installation {
         });
         arrived.await?;
         if self.place.as_wanted("x").await?.reason.as_deref() == Some("RecordsLost") {
+            if let Some(producer) = &self.producer {
+                producer.note_losses(self.place).await?;
+            }
             let acknowledge = "kubectl annotate rivvencluster x rivven.io/records-lost-";
             self.place.shell(acknowledge).await?;
         }

@@ -59,7 +59,7 @@ fn differences(table: &Rows, copy: &Rows, partial: Option<&str>) -> Vec<String> 
     missing.chain(wrong).collect()
 }
 
-impl Installation {
+impl Installation<'_> {
     pub(super) fn has_received(&self, text: &str) -> bool {
         let requests = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
         requests.bodies.iter().any(|body| body.contains(text))

@@ -1,6 +1,7 @@
-//! A client with a certificate, which reaches the TLS proxy through `kubectl port-forward`.
+//! A client that reaches the broker's pod through `kubectl port-forward`.
 
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -21,9 +22,11 @@ use crate::certificates::ask;
 /// How long one request may take on a busy machine.
 const ANSWER: Duration = Duration::from_mins(1);
 
+#[derive(Clone)]
 pub struct Client {
     namespace: String,
-    files: TempDir,
+    /// The certificate, if the client speaks TLS.
+    files: Option<Arc<TempDir>>,
 }
 
 impl Client {
@@ -37,7 +40,17 @@ impl Client {
             std::fs::write(files.path().join(name), content.0)?;
         }
         let namespace = place.namespace.clone();
-        Ok(Self { namespace, files })
+        Ok(Self {
+            namespace,
+            files: Some(Arc::new(files)),
+        })
+    }
+
+    pub fn without_tls(place: &Place) -> Self {
+        Self {
+            namespace: place.namespace.clone(),
+            files: None,
+        }
     }
 
     /// Runs `work` for all partitions at once, each on its own connection. After an error, all
@@ -55,7 +68,11 @@ impl Client {
         .await
     }
 
-    async fn attempt<T>(&self, work: impl AsyncFn(&mut Wire, u32) -> Result<T>) -> Result<Vec<T>> {
+    /// Like [`Self::each`], but returns the first error.
+    pub async fn attempt<T>(
+        &self,
+        work: impl AsyncFn(&mut Wire, u32) -> Result<T>,
+    ) -> Result<Vec<T>> {
         let mut kubectl = Command::new(format!("{}/kubectl", variable("RIVVEN_BIN")?))
             .args(["port-forward", "--address=127.0.0.1", "--namespace"])
             .args([&self.namespace, BROKER, &format!(":{}", names::CLIENT_PORT)])
@@ -69,13 +86,16 @@ impl Client {
         // "Forwarding from ADDRESS -> PORT"
         let address = line.split(' ').nth(2).context("no port is forwarded")?;
 
-        let file = |name| self.files.path().join(name);
-        let mut tls = Tls::new(file("ca.crt"));
-        (tls.cert, tls.key) = (Some(file("tls.crt")), Some(file("tls.key")));
-        tls.names.push((address.to_owned(), "rivven-x".to_owned()));
-        let (tls, work) = (&tls, &work);
+        let tls = self.files.as_ref().map(|files| {
+            let file = |name| files.path().join(name);
+            let mut tls = Tls::new(file("ca.crt"));
+            (tls.cert, tls.key) = (Some(file("tls.crt")), Some(file("tls.key")));
+            tls.names.push((address.to_owned(), "rivven-x".to_owned()));
+            tls
+        });
+        let (tls, work) = (tls.as_ref(), &work);
         try_join_all((0..PARTITIONS).map(|partition| async move {
-            let mut wire = Wire::connect_with(address, Some(tls), ANSWER).await?;
+            let mut wire = Wire::connect_with(address, tls, ANSWER).await?;
             work(&mut wire, partition).await
         }))
         .await

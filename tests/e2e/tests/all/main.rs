@@ -35,6 +35,7 @@ mod scaling;
 mod soak;
 mod storage;
 mod tls_proxy;
+mod unprotected;
 mod unreadable;
 mod waiting;
 mod wal;

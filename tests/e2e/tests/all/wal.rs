@@ -1,32 +1,16 @@
 //! The write-ahead log of the released broker, with and without the sidecar that trims it.
 
 use anyhow::{Result, ensure};
-use rivven_e2e::{Place, broker, wait};
-use rivven_operator::api::{Phase, RivvenCluster, RivvenClusterStatus};
+use rivven_e2e::{Place, broker};
+use rivven_operator::api::Phase;
 use serde_json::json;
 
 /// Reading a log of this size takes more memory than the broker has.
 const MEGABYTES: u64 = 80;
-/// The conditions of a broker that has started without the volume check and the proxy.
-const RISKS: [&str; 2] = ["VolumeUnchecked", "ClientsUnprotected"];
 
 async fn write(place: &Place) -> Result<()> {
     let records = (0..MEGABYTES).map(|_| vec![b'x'; 1_000_000]);
     place.publish("rivven-x-0", "orders", records).await
-}
-
-fn has(status: &RivvenClusterStatus, condition: &str) -> bool {
-    let mut conditions = status.conditions.iter();
-    conditions.any(|it| it.type_ == condition && it.status == "True")
-}
-
-async fn reports_risks(place: &Place) -> Result<RivvenClusterStatus> {
-    let look = |cluster: Option<RivvenCluster>| {
-        let status = cluster?.status?;
-        let has_all = RISKS.iter().all(|risk| has(&status, risk));
-        (has_all && status.reason.as_deref() == Some("WalNotTrimmed")).then_some(status)
-    };
-    wait::watched("the risks reported", &place.api(), "x", look).await
 }
 
 #[tokio::test]
@@ -37,7 +21,7 @@ async fn a_broker_serves_without_a_wal_trimmer_and_is_repaired_if_it_cannot_star
         .cluster("x", json!({ "resources": resources }))
         .await?;
     place.ready_topic("orders", 1).await?;
-    let status = reports_risks(&place).await?;
+    let status = place.cluster_reports("x", "WalNotTrimmed").await?;
     ensure!(status.phase == Some(Phase::Ready), "{status:?}");
     let operator = place.operator()?;
     let exchange = format!(
@@ -60,15 +44,14 @@ async fn a_broker_serves_without_a_wal_trimmer_and_is_repaired_if_it_cannot_star
         "{message}"
     );
     place.change("x", json!({ "tls": null })).await?;
-    reports_risks(&place).await?;
+    place.cluster_reports("x", "WalNotTrimmed").await?;
     ensure!(place.pods("x").await?["rivven-x-0"] == before);
 
     write(&place).await?;
     broker::kill(&place, "rivven-x-0").await?;
     place.cluster_reports("x", "OutOfMemory").await?;
     operator.set("backupImage=").await?;
-    let status = place.as_wanted("x").await?;
-    ensure!(!RISKS.iter().any(|risk| has(&status, risk)), "{status:?}");
+    place.as_wanted("x").await?;
 
     write(&place).await?;
     let restarts = place.status("x").await?.brokers[0].restarts;

@@ -8,7 +8,7 @@ use std::io::Write;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Event, Node};
 use kube::Api;
-use rivven_e2e::{Place, wait};
+use rivven_e2e::{Place, operator, wait};
 use serde_json::{Value, json};
 
 use crate::installation::campaign;
@@ -63,6 +63,27 @@ async fn cut_power_between_syncs(outage: &Outage<'_>) -> Result<()> {
         .write_all(&entry)?)
 }
 
+/// Checks the chart's admission policy, with dry runs.
+async fn operator_may_only_retain(place: &Place, volume: &str) -> Result<()> {
+    let retain = json!({ "persistentVolumeReclaimPolicy": "Retain" });
+    for patch in [
+        json!({ "spec": { "persistentVolumeReclaimPolicy": "Delete" } }),
+        json!({ "spec": { "persistentVolumeReclaimPolicy": "Retain", "claimRef": null } }),
+        json!({ "spec": retain, "metadata": { "finalizers": null } }),
+    ] {
+        let user = operator::USER;
+        let command = format!(
+            "kubectl patch pv {volume} --as {user} --dry-run=server --type merge -p '{patch}' || true"
+        );
+        let printed = place.shell(&command).await?;
+        ensure!(
+            printed.contains("may only set the volume"),
+            "{patch}: {printed}"
+        );
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_local_volume_is_repaired_after_a_power_cut_and_rebuilt_when_its_node_dies() -> Result<()>
 {
@@ -77,7 +98,8 @@ async fn a_local_volume_is_repaired_after_a_power_cut_and_rebuilt_when_its_node_
             "VolumeRepaired: {}",
             repaired.await?.message.unwrap_or_default()
         );
-        outage.die(Declaration::Taint).await
+        outage.die(Declaration::Taint).await?;
+        operator_may_only_retain(place, &outage.volume).await
     })
     .await
 }

@@ -123,7 +123,7 @@ impl Machine {
         // Kubernetes would take a minute to delete the pods.
         let commands = format!(
             "kubectl delete node {0} --ignore-not-found
-            kubectl delete pods --all-namespaces --field-selector spec.nodeName={0} --force --wait=false",
+            kubectl delete pods --field-selector spec.nodeName={0} --force --wait=false",
             self.0
         );
         place.shell(&commands).await.map(drop)
@@ -148,8 +148,15 @@ pub async fn with_nodes(name: &str, test: impl AsyncFnOnce(&Place) -> Result<()>
     })
     .await;
     if result.is_err() {
-        let describe = "kubectl get nodes,pv,pvc,pods,rivven -o wide; kubectl events | tail -n 60";
-        println!("{}", place.shell(describe).await.unwrap_or_default());
+        let describe = "kubectl get nodes,pv,pvc,pods,rivvenclusters,rivvenbackups -o wide
+            kubectl events | tail -n 60";
+        println!(
+            "{}",
+            place
+                .shell(describe)
+                .await
+                .unwrap_or_else(|error| error.to_string())
+        );
     }
     let removed = async {
         for machine in FAILING {

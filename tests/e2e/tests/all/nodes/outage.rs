@@ -52,7 +52,7 @@ pub struct Outage<'a> {
     pub machine: Machine,
     /// The uid of the pod.
     pod: String,
-    volume: String,
+    pub volume: String,
 }
 
 fn seconds(from: DateTime<Utc>, to: DateTime<Utc>) -> f64 {

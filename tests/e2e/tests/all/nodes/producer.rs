@@ -15,6 +15,7 @@ use rivven_conformance::load::read_partition;
 use rivven_conformance::wire::Wire;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
+use rivven_operator::names;
 use rivven_protocol::Response;
 use rivven_test_support::wire::publish;
 use serde_json::{Value, json};
@@ -117,7 +118,7 @@ impl Producer {
             }
         };
         let _ = self.client.attempt(write).await;
-        // The pod of a dead node stays ready for a minute, and each attempt starts a process.
+        // The containers of a dead node stay ready, and each attempt starts a process.
         sleep(Duration::from_secs(2)).await;
         pod
     }
@@ -186,8 +187,9 @@ impl Producer {
 
 async fn ready_pod(place: &Place) -> Option<String> {
     let pod = place.get::<Pod>(BROKER).await.ok()?;
-    let mut conditions = pod.status?.conditions?.into_iter();
-    let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
+    let mut containers = pod.status?.container_statuses?.into_iter();
+    // The Service does not wait for the whole pod either.
+    let is_ready = containers.any(|it| it.name == names::CONTAINER && it.ready);
     pod.metadata.uid.filter(|_| is_ready)
 }
 
@@ -203,10 +205,12 @@ impl Loss {
             .split([' ', ',', ';'])
             .filter_map(|word| word.parse::<DateTime<Utc>>().ok());
         let start = times.next()?;
-        // The times are rounded down to seconds.
-        let end = times
-            .next()
-            .map_or(DateTime::<Utc>::MAX_UTC, |end| end + TimeDelta::seconds(1));
+        let end = if text.contains("acknowledged later") {
+            DateTime::<Utc>::MAX_UTC
+        } else {
+            // The times are rounded down to seconds.
+            times.next()? + TimeDelta::seconds(1)
+        };
         let (_, rest) = text.split_once(&format!("{TOPIC}/0 from offset "))?;
         let (from, to) = rest.split_once(')')?.0.split_once(" (continues at ")?;
         Some(Self {

@@ -16,7 +16,12 @@ use crate::{debian, generate, paths, quick_start, tools};
 /// The conformance tests of a broker. They mostly wait, so many run in parallel.
 const CONFORMANCE: &str = "tests/conformance";
 /// The packages whose tests start the released broker.
-const WITH_BROKER: [&str; 3] = [CONFORMANCE, "crates/backup", "crates/proxy"];
+const WITH_BROKER: [&str; 4] = [
+    CONFORMANCE,
+    "crates/backup",
+    "crates/proxy",
+    "crates/trimmer",
+];
 
 const WORKER_PACKAGE: &str = "crates/worker";
 pub(super) const WORKER: &str = "worker";
@@ -63,8 +68,8 @@ pub(super) const PARTS: &[Part] = &[
     ("Python types", |_| {
         let mypy =
             program(tools::python()?).args(["-m", "mypy", "--strict", "--cache-dir=/dev/null"]);
-        mypy.arg("crates/proxy/tests/all/published.py")
-            .dir(paths::root())
+        mypy.args(["published.py", "campaign/clients.py", "examples/orders.py"])
+            .dir(paths::root().join("crates/proxy/tests/all"))
             .show()
             .map(|()| ONE)
     }),

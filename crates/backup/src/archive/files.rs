@@ -14,6 +14,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::buffer::download;
 use crate::format::avro::Blocks;
@@ -230,7 +231,8 @@ impl Archive {
     pub async fn read(&self, of: (&str, u32), epoch: u32, file: &File) -> Result<Blocks> {
         let path = path(of, epoch, file);
         let content = self.get(&path).await?;
-        if sha256(&content) != file.sha256 {
+        let hashed = content.clone();
+        if spawn_blocking(move || sha256(&hashed)).await? != file.sha256 {
             return Err(self.damaged(&path, "is damaged: its content has changed"));
         }
         Blocks::new(content).with_context(|| format!("{}/{path}", self.url))

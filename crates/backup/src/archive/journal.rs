@@ -274,9 +274,15 @@ impl Content {
         })
     }
 
+    pub fn avro(&self, extent: Extent) -> Result<Blocks> {
+        Ok(Blocks::without_header(
+            self.bytes.slice_ref(self.blocks(extent)?),
+        ))
+    }
+
     pub fn records(&self, extent: Extent) -> Result<Vec<Record>> {
         let mut records = Vec::new();
-        for block in Blocks::without_header(self.bytes.slice_ref(self.blocks(extent)?)) {
+        for block in self.avro(extent)? {
             records.extend(block?);
         }
         Ok(records)

@@ -1,16 +1,55 @@
 //! Reads the records of a partition from the files that a restore point names.
 
 use anyhow::Result;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::files::{Archive, detached};
 use crate::format::Record;
+use crate::format::avro::Blocks;
 use crate::format::point::{File, Partition};
 
 /// So many files are fetched at a time, of at most some ten megabytes each.
 const AHEAD: usize = 2;
+/// For many partitions, as many files as fit into so many bytes, up to a number.
+const BYTES_AHEAD: u64 = 27 << 20;
+const MOST_AHEAD: usize = 32;
+/// About the size of a full file, unless its records are very large.
+const FULL_FILE: u64 = 9 << 20;
 
 impl Archive {
+    /// The files of these partitions in their order, each with the position of its partition.
+    pub(crate) fn read_all<'a>(
+        &'a self,
+        partitions: &'a [((&'a str, u32), &'a Partition)],
+    ) -> BoxStream<'a, Result<(usize, Blocks)>> {
+        let (mut files, mut largest) = (Vec::new(), 1);
+        for (position, (_, partition)) in partitions.iter().enumerate() {
+            files.extend((0..partition.files.len()).map(|index| (position, index)));
+            // A restore point has only the size of all files together.
+            let average = partition.bytes / partition.files.len().max(1) as u64;
+            largest = largest.max(average.max(FULL_FILE).min(partition.bytes));
+        }
+        let ahead = usize::try_from(BYTES_AHEAD / largest).unwrap_or(MOST_AHEAD);
+        let reads = stream::iter(files).map(move |(position, index)| {
+            let (of, partition) = partitions[position];
+            self.fetch(of, partition, index)
+                .map_ok(move |blocks| (position, blocks))
+        });
+        reads.buffered(ahead.clamp(AHEAD, MOST_AHEAD)).boxed()
+    }
+
+    fn fetch(
+        &self,
+        (topic, number): (&str, u32),
+        partition: &Partition,
+        index: usize,
+    ) -> impl Future<Output = Result<Blocks>> + use<> {
+        let (archive, topic) = (self.clone(), topic.to_owned());
+        let (epoch, file) = (partition.epoch, partition.files[index].clone());
+        detached(async move { archive.read((&topic, number), epoch, &file).await })
+    }
+
     /// The records of a partition in their order, after the first `skip`. Files are fetched ahead.
     pub fn records<'a>(
         &'a self,
@@ -29,7 +68,6 @@ impl Archive {
         ahead: usize,
     ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
         let Partition {
-            epoch,
             start,
             end,
             ref files,
@@ -42,11 +80,8 @@ impl Archive {
             skipped
         };
         let first = files.iter().take_while(whole).count();
-        let files = stream::iter(first..files.len()).map(move |index| {
-            let (archive, topic, number, file) =
-                (self.clone(), of.0.to_owned(), of.1, files[index].clone());
-            detached(async move { archive.read((&topic, number), epoch, &file).await })
-        });
+        let files =
+            stream::iter(first..files.len()).map(move |index| self.fetch(of, partition, index));
         let blocks = files.buffered(ahead).map_ok(stream::iter).try_flatten();
         blocks.map_ok(move |mut block| {
             block.retain(|record| {

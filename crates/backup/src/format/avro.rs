@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes};
 use flate2::Compression;
-use flate2::read::DeflateDecoder;
+use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use sha2::{Digest, Sha256};
 
@@ -22,7 +22,7 @@ const SCHEMA: &str = r#"{"type":"record","name":"Record","namespace":"io.rivven"
 /// A block is compressed when it has this size.
 const BLOCK: usize = 256 << 10;
 /// No broker takes a record of more than 10 MiB, so a larger block is none of ours.
-const LARGEST_BLOCK: u64 = 32 << 20;
+const LARGEST_BLOCK: usize = 32 << 20;
 
 /// Makes a file of records.
 pub struct Writer {
@@ -113,6 +113,11 @@ impl Writer {
             *encoder.get_mut() = std::mem::take(&mut self.file);
             encoder.write_all(&self.block)?;
             self.file = encoder.reset(Vec::new())?;
+            // Level 1 makes encrypted or compressed values larger, and slow to unpack.
+            if self.file.len() - begin > self.block.len() {
+                self.file.truncate(begin);
+                put_stored(&mut self.file, &self.block)?;
+            }
         } else {
             self.file.extend(&self.block);
         }
@@ -185,24 +190,22 @@ impl Blocks {
         }
     }
 
-    fn read(&mut self) -> Result<Vec<Record>> {
+    fn read(&mut self) -> Result<Block> {
         let count = get_length(&mut self.file)?;
         // A record takes far more memory than its smallest encoding. No block that is written has so many.
         ensure!(count <= BLOCK, "a block has too many records");
-        let mut block = get_bytes(&mut self.file)?;
+        let content = get_bytes(&mut self.file)?;
         ensure!(take(&mut self.file, 16)? == self.mark, "a block has no end");
-        if self.packed {
-            let mut unpacked = Vec::with_capacity(BLOCK);
-            DeflateDecoder::new(&block[..])
-                .take(LARGEST_BLOCK)
-                .read_to_end(&mut unpacked)?;
-            block = unpacked.into();
-        }
-        let records = (0..count)
-            .map(|_| record(&mut block))
-            .collect::<Result<_>>()?;
-        ensure!(block.is_empty(), "a block holds more than its records");
-        Ok(records)
+        Ok(Block {
+            count,
+            content,
+            packed: self.packed,
+        })
+    }
+
+    /// The next block, without unpacking it.
+    pub(crate) fn next_block(&mut self) -> Option<Result<Block>> {
+        (!self.file.is_empty()).then(|| self.read())
     }
 }
 
@@ -210,15 +213,82 @@ impl Iterator for Blocks {
     type Item = Result<Vec<Record>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.file.is_empty() {
-            return None;
-        }
-        let block = self.read();
-        if block.is_err() {
+        let records = self.next_block()?.and_then(|block| block.records());
+        if records.is_err() {
             self.file.clear();
         }
-        Some(block)
+        Some(records)
     }
+}
+
+/// Records as a file holds them.
+#[derive(Clone)]
+pub(crate) struct Block {
+    count: usize,
+    content: Bytes,
+    packed: bool,
+}
+
+impl Block {
+    /// In the file.
+    pub fn size(&self) -> usize {
+        self.content.len()
+    }
+
+    pub fn records(&self) -> Result<Vec<Record>> {
+        self.records_within(LARGEST_BLOCK)?
+            .context("a block is too large")
+    }
+
+    /// `None`: they take more than so many bytes.
+    pub fn records_within(&self, limit: usize) -> Result<Option<Vec<Record>>> {
+        let mut block = if self.packed {
+            inflate(&self.content, limit)?.into()
+        } else {
+            self.content.clone()
+        };
+        if block.len() > limit {
+            return Ok(None);
+        }
+        let mut records = Vec::with_capacity(self.count);
+        for _ in 0..self.count {
+            records.push(record(&mut block)?);
+        }
+        ensure!(block.is_empty(), "a block holds more than its records");
+        Ok(Some(records))
+    }
+}
+
+/// Stops soon after `limit` bytes.
+fn inflate(packed: &[u8], limit: usize) -> Result<Vec<u8>> {
+    // A full block in one step, and little memory for the small ones of the journal.
+    let step = (packed.len() * 16).clamp(4096, BLOCK + BLOCK / 8);
+    let (mut decoder, mut block) = (DeflateDecoder::new(packed), Vec::new());
+    let mut length = 0;
+    while length <= limit {
+        if length == block.len() {
+            block.resize(length + step, 0);
+        }
+        match decoder.read(&mut block[length..])? {
+            0 => break,
+            read => length += read,
+        }
+    }
+    block.truncate(length);
+    Ok(block)
+}
+
+/// A deflate stream that holds the bytes as they are.
+fn put_stored(to: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+    let mut parts = bytes.chunks(u16::MAX.into()).peekable();
+    while let Some(part) = parts.next() {
+        let (length, is_last) = (u16::try_from(part.len())?, parts.peek().is_none());
+        to.push(is_last.into());
+        to.extend(length.to_le_bytes());
+        to.extend((!length).to_le_bytes());
+        to.extend_from_slice(part);
+    }
+    Ok(())
 }
 
 fn record(from: &mut Bytes) -> Result<Record> {

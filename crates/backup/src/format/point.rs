@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
 use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
+use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::record::Record;
 
@@ -281,7 +281,9 @@ impl<'de> Deserialize<'de> for File {
 
 /// In hexadecimal.
 pub fn sha256(content: &[u8]) -> String {
-    Sha256::digest(content)
+    // On processors without SHA instructions, ring is much faster than sha2.
+    digest(&SHA256, content)
+        .as_ref()
         .iter()
         .fold(String::new(), |mut text, byte| {
             let _ = write!(text, "{byte:02x}");

@@ -2,6 +2,7 @@
 
 pub(crate) mod compare;
 mod fence;
+mod messages;
 pub(crate) mod missed;
 pub mod publish;
 pub(crate) mod rebuild;

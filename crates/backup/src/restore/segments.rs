@@ -1,15 +1,16 @@
 //! The files in which the broker keeps a partition.
 
+use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::mem::take;
+use std::io::{Read, Write};
+use std::mem::{replace, take};
 use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result, ensure};
-use chrono::{DateTime, SecondsFormat};
+use crc32fast::Hasher;
 
-use crate::format::Record;
-use crate::format::avro::put_varint;
+use super::messages::Messages;
 use crate::format::point::Partition;
 
 /// A segment is ended at this size,
@@ -26,32 +27,54 @@ const INDEXED: u64 = 4096;
 /// The index has 32 bits for an offset within its segment. The rest is left for the records that the
 /// broker adds.
 const SPAN: u64 = 4_100_000_000;
+/// So many segments are synced at a time.
+const SYNCS: usize = 4;
+const READ_AT_ONCE: usize = 256 << 10;
 
 /// What was created or renamed in a folder is then there after a power cut.
 pub(crate) fn sync(folder: &Path) -> Result<()> {
     Ok(File::open(folder)?.sync_all()?)
 }
 
+/// Syncs segments and reads them back while the next ones are written.
+#[derive(Default)]
+pub(super) struct Background(VecDeque<JoinHandle<Result<()>>>);
+
+impl Background {
+    fn run(&mut self, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+        self.wait(SYNCS - 1)?;
+        self.0.push_back(thread::Builder::new().spawn(work)?);
+        Ok(())
+    }
+
+    /// Waits for all but the newest `left`.
+    pub fn wait(&mut self, left: usize) -> Result<()> {
+        for thread in self.0.drain(..self.0.len().saturating_sub(left)) {
+            thread.join().ok().context("a sync has panicked")??;
+        }
+        Ok(())
+    }
+}
+
 /// The segments of a partition. No file stays open, because thousands are written in turns.
-pub(crate) struct Log {
+pub(super) struct Log {
     folder: PathBuf,
     next: u64,
     /// The number of records that a segment should have.
     share: u64,
     segment: Segment,
-    /// Messages in the segments that were ended and read back.
-    verified: u64,
+    messages: u64,
 }
 
-/// `[crc32][length][message]` for each record, and an index of offsets and places.
+/// A file of messages, and an index of their offsets and places.
 #[derive(Default)]
 struct Segment {
     base: u64,
     size: u64,
     messages: u64,
     indexed: Option<u64>,
-    /// What is not written yet of the two files.
-    records: Vec<u8>,
+    checksum: Hasher,
+    /// What is not written yet of the index.
     index: Vec<u8>,
 }
 
@@ -65,16 +88,16 @@ impl Log {
             next: partition.start,
             share: partition.records.div_ceil(shares),
             segment: Segment::new(partition.start),
-            verified: 0,
+            messages: 0,
         })
     }
 
-    pub fn add(&mut self, records: &[Record]) -> Result<()> {
-        for record in records {
+    pub fn add(&mut self, new: &Messages, background: &mut Background) -> Result<()> {
+        let (mut written, mut at) = (0, 0);
+        for &(offset, end) in &new.ends {
             ensure!(
-                record.offset >= self.next,
-                "the saved offset {} is out of order",
-                record.offset
+                offset >= self.next,
+                "the saved offset {offset} is out of order"
             );
             let Segment {
                 base,
@@ -83,22 +106,24 @@ impl Log {
                 ..
             } = self.segment;
             let is_full = size >= LARGEST || size >= SMALLEST && messages >= self.share;
-            if is_full || record.offset - base > SPAN {
-                self.roll(record.offset)?;
+            if is_full || offset - base > SPAN {
+                self.segment.write(&self.folder, &new.bytes[written..at])?;
+                written = at;
+                self.roll(offset, background)?;
             }
-            self.segment.add(record.offset, &message(record)?)?;
-            self.next = record.offset + 1;
+            self.segment.note(offset, end - at)?;
+            (self.next, at) = (offset + 1, end);
+            self.messages += 1;
         }
-        self.segment.flush(&self.folder).map(drop)
+        self.segment.write(&self.folder, &new.bytes[written..])
     }
 
     /// Begins a segment for an offset. It begins at the next offset, whether that has a record or not: the
     /// broker never reads beyond a segment.
-    fn roll(&mut self, offset: u64) -> Result<()> {
+    fn roll(&mut self, offset: u64, background: &mut Background) -> Result<()> {
         let base = self.next.max(offset.saturating_sub(SPAN));
         if base > self.segment.base {
-            self.verified +=
-                std::mem::replace(&mut self.segment, Segment::new(base)).end(&self.folder)?;
+            replace(&mut self.segment, Segment::new(base)).end(&self.folder, background)?;
         }
         Ok(())
     }
@@ -106,22 +131,21 @@ impl Log {
     /// The broker goes on after the last record that it finds, and the next one may need a higher
     /// offset. So a marker holds the place, as the broker itself writes for transactions. It is
     /// shown to nobody.
-    pub fn end(mut self, next: u64, records: u64) -> Result<()> {
-        let needs_marker = self.next < next;
-        if needs_marker {
+    pub fn end(mut self, next: u64, records: u64, background: &mut Background) -> Result<()> {
+        ensure!(
+            self.messages == records,
+            "{} holds {} records instead of {records}",
+            self.folder.display(),
+            self.messages
+        );
+        if self.next < next {
             // In a segment that the broker finds full, no record would follow the marker, and consumers
             // would never get past it.
-            self.roll(next - 1)?;
-            self.segment.add(next - 1, &marker(next - 1))?;
+            self.roll(next - 1, background)?;
+            self.add(&Messages::marker(next - 1)?, background)?;
         }
-        let found =
-            (self.verified + self.segment.end(&self.folder)?).saturating_sub(needs_marker.into());
-        ensure!(
-            found == records,
-            "{} holds {found} records instead of {records}",
-            self.folder.display()
-        );
-        sync(&self.folder)
+        self.segment.end(&self.folder, background)?;
+        background.run(move || sync(&self.folder))
     }
 }
 
@@ -137,104 +161,90 @@ impl Segment {
         folder.join(format!("{:020}.{kind}", self.base))
     }
 
-    fn add(&mut self, offset: u64, message: &[u8]) -> Result<()> {
+    /// Counts and indexes a message that is about to be written.
+    fn note(&mut self, offset: u64, bytes: usize) -> Result<()> {
         if self.indexed.is_none_or(|last| self.size - last >= INDEXED) {
             self.index
                 .extend(u32::try_from(offset - self.base)?.to_be_bytes());
             self.index.extend(self.size.to_be_bytes());
             self.indexed = Some(self.size);
         }
-        self.records.extend(crc32fast::hash(message).to_be_bytes());
-        self.records
-            .extend(u32::try_from(message.len())?.to_be_bytes());
-        self.records.extend_from_slice(message);
-        self.size += 8 + message.len() as u64;
+        self.size += bytes as u64;
         self.messages += 1;
         Ok(())
     }
 
-    fn flush(&mut self, folder: &Path) -> Result<[File; 2]> {
-        let (records, index) = (take(&mut self.records), take(&mut self.index));
-        let append = |kind, content: &[u8]| {
-            let mut file = File::options()
-                .create(true)
-                .append(true)
-                .open(self.path(folder, kind))?;
-            file.write_all(content).map(|()| file)
-        };
-        Ok([append("log", &records)?, append("index", &index)?])
+    fn append(&self, folder: &Path, kind: &str, content: &[u8]) -> Result<File> {
+        let mut file = File::options()
+            .create(true)
+            .append(true)
+            .open(self.path(folder, kind))?;
+        file.write_all(content)?;
+        Ok(file)
     }
 
-    /// Syncs it, reads it back, and returns the number of its messages.
-    fn end(mut self, folder: &Path) -> Result<u64> {
-        for file in self.flush(folder)? {
+    fn write(&mut self, folder: &Path, messages: &[u8]) -> Result<()> {
+        if !messages.is_empty() {
+            self.checksum.update(messages);
+            self.append(folder, "log", messages)?;
+        }
+        let index = take(&mut self.index);
+        if !index.is_empty() {
+            self.append(folder, "index", &index)?;
+        }
+        Ok(())
+    }
+
+    /// Syncs it, and reads it back.
+    fn end(self, folder: &Path, background: &mut Background) -> Result<()> {
+        // An empty segment gets its files here, before its folder is synced.
+        let files = [
+            self.append(folder, "log", &[])?,
+            self.append(folder, "index", &[])?,
+        ];
+        for file in &files {
             // XFS reserves up to as much again behind a file that was appended to, for minutes.
             file.set_len(file.metadata()?.len())?;
-            file.sync_all()?;
         }
         let path = self.path(folder, "log");
-        let mut file = BufReader::new(File::open(&path)?);
-        let (mut count, mut head, mut message) = (0, [[0; 4]; 2], Vec::new());
-        while !file.fill_buf()?.is_empty() {
-            file.read_exact(head.as_flattened_mut())?;
-            let [crc32, length] = head.map(u32::from_be_bytes);
-            message.clear();
-            file.by_ref()
-                .take(length.into())
-                .read_to_end(&mut message)?;
+        background.run(move || {
+            files.iter().try_for_each(File::sync_all)?;
             ensure!(
-                crc32fast::hash(&message) == crc32,
+                checksum(&path)? == self.checksum.finalize(),
                 "{} does not hold what was written to it",
                 path.display()
             );
-            count += 1;
+            Ok(())
+        })
+    }
+}
+
+fn checksum(path: &Path) -> Result<u32> {
+    let (mut file, mut hasher) = (File::open(path)?, Hasher::new());
+    let mut buffer = vec![0; READ_AT_ONCE];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hasher.finalize()),
+            read => hasher.update(&buffer[..read]),
         }
-        Ok(count)
     }
 }
 
-/// Offset, key, value, timestamp, headers; then four fields of transactions, all empty.
-fn message(record: &Record) -> Result<Vec<u8>> {
-    let Record {
-        offset,
-        timestamp,
-        key,
-        value,
-        headers,
-    } = record;
-    let time = DateTime::from_timestamp_millis(*timestamp)
-        .with_context(|| format!("no time: {timestamp}"))?;
-    let mut message = Vec::with_capacity(value.len() + 64);
-    put_varint(&mut message, *offset);
-    message.push(key.is_some().into());
-    if let Some(key) = key {
-        put(&mut message, key);
-    }
-    put(&mut message, value);
-    put(
-        &mut message,
-        time.to_rfc3339_opts(SecondsFormat::Millis, true).as_bytes(),
-    );
-    put_varint(&mut message, headers.len() as u64);
-    for (name, value) in headers {
-        put(&mut message, name.as_bytes());
-        put(&mut message, value);
-    }
-    message.extend([0; 4]);
-    Ok(message)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::Record;
 
-/// The end of a transaction that was committed: no key, no value, no headers, no producer.
-fn marker(offset: u64) -> Vec<u8> {
-    let mut message = Vec::new();
-    put_varint(&mut message, offset);
-    message.extend([0, 0]);
-    put(&mut message, b"1970-01-01T00:00:00Z");
-    message.extend([0, 0, 0, 1, 0, 1]);
-    message
-}
-
-fn put(to: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(to, bytes.len() as u64);
-    to.extend_from_slice(bytes);
+    #[test]
+    fn a_segment_that_reads_back_differently_fails_the_restore() {
+        let (folder, mut background) = (tempfile::tempdir().unwrap(), Background::default());
+        let mut log = Log::new(folder.path().into(), &Partition::default(), 1).unwrap();
+        let messages = Messages::of(&[Record::default()]).unwrap();
+        log.add(&messages, &mut background).unwrap();
+        let zeros = vec![0; messages.bytes.len()];
+        fs::write(log.segment.path(folder.path(), "log"), zeros).unwrap();
+        log.end(1, 1, &mut background).unwrap();
+        let error = background.wait(0).unwrap_err();
+        assert!(error.to_string().contains("does not hold what was written"));
+    }
 }

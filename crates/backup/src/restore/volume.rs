@@ -15,7 +15,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::segments::{Log, sync};
+use super::messages::Messages;
+use super::segments::{Background, Log, sync};
 use crate::archive::Archive;
 use crate::format::topics::Chosen;
 use crate::progress::Progress;
@@ -233,14 +234,16 @@ async fn write(source: &Restorable, chosen: &Chosen, folder: &Path) -> Result<()
         }
         sync(&folder.join(name))?;
     }
-    let written = source.for_each(&partitions, |index, records| {
-        progress.end(records.len() as u64);
-        logs[index].0.add(records)
+    let mut background = Background::default();
+    let written = source.for_each(&partitions, Messages::of, |index, messages| {
+        progress.end(messages.count() as u64);
+        logs[index].0.add(&messages, &mut background)
     });
     written.await?;
     for (log, partition) in logs {
-        log.end(partition.end, partition.records)?;
+        log.end(partition.end, partition.records, &mut background)?;
     }
+    background.wait(0)?;
     let now = Utc::now().timestamp_millis();
     let topic = |(name, (_, topic)): (&String, &(_, crate::format::point::Topic))| json!({ "name": name, "num_partitions": topic.partitions.len(), "created_at": now });
     let topics: Vec<_> = chosen.topics.iter().map(topic).collect();

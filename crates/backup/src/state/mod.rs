@@ -6,6 +6,7 @@ mod load;
 pub mod loss;
 mod read;
 mod replay;
+mod unpack;
 
 pub(crate) use history::History;
 pub(crate) use read::{Moment, Restorable};

@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::history::History;
 use super::replay::{Base, SavedTopic, State};
+use super::unpack::{Convert, Unpacker};
 use crate::archive::Archive;
 use crate::archive::journal::{self, Entry, Step};
 use crate::archive::manifest::Manifest;
@@ -234,18 +235,20 @@ impl Restorable {
             .boxed())
     }
 
-    /// Passes the records of many partitions to `take`, with the position of their partition. Fetches
-    /// each file of the journal once, however many partitions it holds.
-    pub async fn for_each(
+    /// Converts the records of many partitions, and passes them to `take` with the position of their
+    /// partition. Fetches each file of the journal once, however many partitions it holds.
+    pub async fn for_each<T: Send + 'static>(
         &self,
         partitions: &[(&str, u32)],
-        mut take: impl FnMut(usize, &[Record]) -> Result<()>,
+        convert: Convert<T>,
+        take: impl FnMut(usize, T) -> Result<()>,
     ) -> Result<()> {
+        let mut unpacker = Unpacker::new(convert, take);
         let histories = partitions
             .iter()
             .map(|of| self.history(*of))
             .collect::<Result<Vec<_>>>()?;
-        self.for_each_file(partitions, |history| &history.base, &mut take)
+        self.for_each_file(partitions, |history| &history.base, &mut unpacker)
             .await?;
 
         let mut is_used = vec![false; self.entries.len()];
@@ -269,29 +272,31 @@ impl Restorable {
                     .get(*done)
                     .filter(|piece| piece.entry as usize == position)
                 {
-                    let (mut records, offsets) =
-                        (content.records(piece.extent)?, history.offsets(*done));
-                    records.retain(|record| offsets.contains(&record.offset));
-                    take(index, &records)?;
+                    let blocks = content.avro(piece.extent)?;
+                    unpacker.add(index, history.offsets(*done), blocks).await?;
                     *done += 1;
                 }
             }
         }
-        self.for_each_file(partitions, |history| &history.later, &mut take)
-            .await
+        self.for_each_file(partitions, |history| &history.later, &mut unpacker)
+            .await?;
+        unpacker.pass_on(0).await
     }
 
-    async fn for_each_file(
+    async fn for_each_file<T: Send + 'static>(
         &self,
         partitions: &[(&str, u32)],
         part: fn(&History) -> &Partition,
-        take: &mut impl FnMut(usize, &[Record]) -> Result<()>,
+        unpacker: &mut Unpacker<T, impl FnMut(usize, T) -> Result<()>>,
     ) -> Result<()> {
-        for (index, of) in partitions.iter().enumerate() {
-            let mut blocks = std::pin::pin!(self.archive.records(*of, part(self.history(*of)?), 0));
-            while let Some(block) = blocks.try_next().await? {
-                take(index, &block)?;
-            }
+        let mut parts = Vec::new();
+        for of in partitions {
+            parts.push((*of, part(self.history(*of)?)));
+        }
+        let mut files = self.archive.read_all(&parts);
+        while let Some((index, blocks)) = files.try_next().await? {
+            let Partition { start, end, .. } = *parts[index].1;
+            unpacker.add(index, start..end, blocks).await?;
         }
         Ok(())
     }

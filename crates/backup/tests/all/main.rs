@@ -30,4 +30,5 @@ mod released;
 mod released_api;
 
 mod selected;
+mod speed;
 mod stores;

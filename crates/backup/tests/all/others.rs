@@ -130,7 +130,7 @@ async fn another_server_keeps_it_and_another_reader_reads_it() {
     let (_server, site) = moto().await;
     let topics = [
         ("orders", vec![records(0..3000), records(0..500)]),
-        ("audit", vec![records(7..900)]),
+        ("audit", vec![records(7..880), (0..20).map(noise).collect()]),
     ];
     let broker = Released::with(&topics).await;
     let create = site.creation(&broker.address);

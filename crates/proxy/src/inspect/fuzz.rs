@@ -133,3 +133,47 @@ fn the_limits_of_names_and_lists_are_those_of_the_broker() {
         }
     }
 }
+
+#[test]
+fn a_request_that_is_made_plain_loses_only_its_producer() {
+    let seed = seed(CASES).to_le_bytes().repeat(4);
+    let mut random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
+    let read = |frame: &[u8]| {
+        let (request, _, correlation) = Request::from_wire(&frame[LENGTH..]).ok()?;
+        let request = serde_json::json!(request);
+        let fields = request.as_object()?.values().next()?;
+        let names = [
+            "topic",
+            "partition",
+            "key",
+            "value",
+            "records",
+            "leader_epoch",
+        ];
+        Some((correlation, names.map(|name| fields[name].clone())))
+    };
+    let mut kinds = BTreeSet::new();
+    for _ in 0..CASES {
+        let mut frame = frame(&mut random);
+        if let Ok(Head::Publish(mut publish)) = decode::head(&frame)
+            && let Some(before) = read(&frame)
+        {
+            kinds.insert(frame[HEADER] & 0x7f);
+            let size = frame.len();
+            let dropped = publish.make_head_plain(&mut frame, size).unwrap();
+            let frame = &mut frame[dropped..];
+            let passed = publish.scan(frame, frame.len()).unwrap();
+            publish.tail(&mut frame[passed..]).unwrap();
+            assert_eq!(read(frame), Some(before));
+            assert!(matches!(
+                as_broker(frame),
+                Ok((Reading::Publish(_, None), _))
+            ));
+            assert_eq!(
+                frame[..LENGTH],
+                u32::try_from(frame.len() - LENGTH).unwrap().to_be_bytes()
+            );
+        }
+    }
+    assert_eq!(kinds.len(), 5);
+}

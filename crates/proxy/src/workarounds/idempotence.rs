@@ -24,7 +24,7 @@ pub(super) type Producers = Table<u64, Producer>;
 pub(super) type Position = (u32, u64);
 
 #[derive(Default)]
-pub(super) struct Producer {
+pub(crate) struct Producer {
     epoch: Option<u16>,
     stored: VecDeque<(u128, Position)>,
 }

@@ -12,7 +12,7 @@ const CAPACITY: usize = 4096;
 type Entry<V> = (Arc<Mutex<V>>, Instant);
 
 /// When it is full, it forgets the half that was used longest ago, except for entries in use.
-pub(super) struct Table<K, V>(parking_lot::Mutex<HashMap<K, Entry<V>>>);
+pub(crate) struct Table<K, V>(parking_lot::Mutex<HashMap<K, Entry<V>>>);
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {

@@ -205,3 +205,27 @@ async fn health_reports_transactions_unless_they_are_refused() {
         assert!(health().await["status"].is_string());
     }
 }
+
+#[tokio::test]
+async fn a_full_journal_refuses_transactions_and_takes_little_memory() {
+    let pod = Pod::inspecting();
+    let run =
+        |at| format!(r#"{{"first":{at},"last":{at},"from":1800000000000,"to":1800000000000}}"#);
+    let runs = (0..25_000).map(run).collect::<Vec<_>>().join(",");
+    let topics = ["a", "b", "c", "d"]
+        .map(|name| format!(r#""{name}":{{"runs":{{"0":[{runs}]}},"unanswered":[]}}"#));
+    let aborted = topics.join(",");
+    pod.write(
+        JOURNAL,
+        &format!(r#"{{"open":{{}},"interrupted":[],"aborted":{{{aborted}}}}}"#),
+    );
+    let (proxy, _broker) = pod.start_with_orders().await;
+    let mut stream = pod.stranger().await;
+    stream.ok(&request("Begin", 1, None)).await;
+    stream
+        .fails(&idempotent((1, 0), 0, 1), "100000 of 100000")
+        .await;
+    stream.ok(&publish("orders", 0, "x")).await;
+    println!("a full journal: peak RSS {} KiB", proxy.peak_kib());
+    assert!(proxy.peak_mib() < 32);
+}

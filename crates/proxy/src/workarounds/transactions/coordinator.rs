@@ -214,7 +214,7 @@ impl Transactions {
         }
     }
 
-    pub(in crate::workarounds) async fn expire(&self, producers: &Producers) {
+    pub(crate) async fn expire(&self, producers: &Producers) {
         let open: Vec<_> = self.journal.ledger().open.keys().copied().collect();
         let overdue = |producer| {
             let ledger = self.journal.ledger();

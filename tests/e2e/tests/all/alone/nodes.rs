@@ -11,9 +11,9 @@ use kube::Api;
 use rivven_e2e::{Place, operator, wait};
 use serde_json::{Value, json};
 
-use crate::installation::campaign;
 use crate::installation::install::create_backup;
 use crate::installation::store::Store;
+use crate::installation::{RESYNC, campaign};
 use crate::nodes::outage::{DELAY, NodeFault, Outage};
 use crate::nodes::producer::Producer;
 use crate::nodes::{Declaration, FAILING, Machine, Volumes, with_nodes};
@@ -24,7 +24,7 @@ async fn under_load(
     volumes: Volumes,
     faults: impl AsyncFnOnce(&Place, Outage<'_>) -> Result<()>,
 ) -> Result<()> {
-    with_nodes(name, async |place| {
+    with_nodes(name, &[], async |place| {
         let rebuild =
             json!({ "backupRef": { "name": "x" }, "mode": "Automatic", "delaySeconds": DELAY });
         let mut spec = json!({ "storage": { "rebuild": rebuild } });
@@ -190,7 +190,7 @@ fn with_restart(resources: &Value) -> Value {
 
 #[tokio::test]
 async fn the_pod_check_refuses_more_memory_than_any_node_has() -> Result<()> {
-    with_nodes("memory", async |place| {
+    with_nodes("memory", &[], async |place| {
         beside_an_empty_node(place, Volumes::Movable).await?;
         // The increase alone would fit on the empty node.
         let too_much = memory(place, 110).await?;
@@ -203,7 +203,7 @@ async fn the_pod_check_refuses_more_memory_than_any_node_has() -> Result<()> {
 
 #[tokio::test]
 async fn the_pod_check_refuses_another_zone_than_the_volumes() -> Result<()> {
-    with_nodes("zone", async |place| {
+    with_nodes("zone", &[], async |place| {
         beside_an_empty_node(place, Volumes::Local).await?;
         is_refused(place, other_zone()).await?;
         // It fits only in place of the running pod.
@@ -213,7 +213,7 @@ async fn the_pod_check_refuses_another_zone_than_the_volumes() -> Result<()> {
 }
 
 async fn installation(volumes: Volumes) -> Result<()> {
-    with_nodes("campaign", async |place| {
+    with_nodes("campaign", &[RESYNC], async |place| {
         campaign(place, Some(volumes), "RIVVEN_NODE_FAULTS").await
     })
     .await

@@ -129,6 +129,8 @@ async fn create_connect(
     spec["sinks"] = json!([bucket, webhook]);
     if volumes.is_some() {
         spec["affinity"] = nodes::affinity();
+        // The tables grow during the long outages, and the test's receiver is too slow to take their copy row by row.
+        spec["sinks"][1]["httpSink"]["batchSize"] = json!(100);
     }
     place.pipeline(CONNECT, "x", spec).await?;
     let ready = place.pipeline_reports(CONNECT, |status| status.phase == Some(Phase::Ready));

@@ -29,6 +29,8 @@ use crate::nodes::producer::Producer;
 use crate::soak::client::Client;
 
 const CONNECT: &str = "cdc";
+/// A new operator deletes no expired records for two of these intervals.
+pub const RESYNC: &str = "resyncSeconds=5";
 
 /// Inserts, updates and deletes rows until the table `stop` has a row. Most rows stop changing after
 /// a few seconds, so no later change hides a lost change.
@@ -61,7 +63,7 @@ struct Installation<'a> {
 
 #[tokio::test]
 async fn database_topic_bucket_and_http_sink_hold_the_same_rows_after_faults() -> Result<()> {
-    let place = Place::with_operator("installation", &["resyncSeconds=5"]).await?;
+    let place = Place::with_operator("installation", &[RESYNC]).await?;
     campaign(&place, None, "RIVVEN_FAULTS").await?;
     place.done().await
 }

@@ -130,16 +130,20 @@ impl Machine {
     }
 }
 
-/// Runs a test, and removes the added nodes even if it fails, because other tests expect one node.
+/// Runs a test with these chart values. Removes the added nodes even if it fails, because other tests expect one node.
 ///
 /// Only one of them runs at first, so that the first failure hits all pods at once.
-pub async fn with_nodes(name: &str, test: impl AsyncFnOnce(&Place) -> Result<()>) -> Result<()> {
-    let values = [
+pub async fn with_nodes(
+    name: &str,
+    values: &[&str],
+    test: impl AsyncFnOnce(&Place) -> Result<()>,
+) -> Result<()> {
+    let ours = [
         "nodeRecovery.enabled=true",
         "admissionPolicy.enabled=true",
         r"nodeSelector.kubernetes\.io/hostname=node-1",
     ];
-    operator::ensure(&values).await?;
+    operator::ensure(&[&ours, values].concat()).await?;
     let place = Place::alone(name).await?;
     let result = Box::pin(async {
         FAILING[1].remove(&place).await?;

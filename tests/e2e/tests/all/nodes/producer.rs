@@ -205,12 +205,11 @@ impl Loss {
             .split([' ', ',', ';'])
             .filter_map(|word| word.parse::<DateTime<Utc>>().ok());
         let start = times.next()?;
-        let end = if text.contains("acknowledged later") {
-            DateTime::<Utc>::MAX_UTC
-        } else {
-            // The times are rounded down to seconds.
-            times.next()? + TimeDelta::seconds(1)
-        };
+        let end = times
+            .next()
+            .filter(|_| !text.contains("acknowledged later"));
+        // The times are rounded down to seconds.
+        let end = end.map_or(DateTime::<Utc>::MAX_UTC, |end| end + TimeDelta::seconds(1));
         let (_, rest) = text.split_once(&format!("{TOPIC}/0 from offset "))?;
         let (from, to) = rest.split_once(')')?.0.split_once(" (continues at ")?;
         Some(Self {

@@ -107,6 +107,19 @@ condition_types! {
     TablesInSync,
     /// The proxy has all logins, roles and rules. Absent if it has, or without logins.
     AccessApplied,
+    /// The volume was checked before the broker started. Absent if the check found nothing to repair.
+    VolumeChecked,
+    /// No power cut has made the broker hide records or reuse offsets. Absent if none has, or once you
+    /// have confirmed it.
+    VolumeIntact,
+    /// The proxy works around the broker's faults. Absent if it does, or if it is turned off.
+    ClientsProtected,
+    /// Only backups of the current broker have written to the archive. Absent if that is so.
+    ArchiveHasOneWriter,
+    /// Logins were not turned off. Absent if they were not, or once you have confirmed it.
+    LoginsKept,
+    /// Transactions stay atomic in a restore or rebuild. Absent while no client uses them.
+    TransactionsAtomic,
 }
 
 impl ConditionType {
@@ -141,6 +154,12 @@ impl ConditionType {
             | Self::ExpiredRecordsSaved
             | Self::TablesInSync
             | Self::AccessApplied
+            | Self::VolumeChecked
+            | Self::VolumeIntact
+            | Self::ClientsProtected
+            | Self::ArchiveHasOneWriter
+            | Self::LoginsKept
+            | Self::TransactionsAtomic
             | Self::SlotsInUse
             | Self::SpecAllowed
             | Self::CredentialsProtected

@@ -103,6 +103,30 @@ impl Warning {
         condition: ConditionType::AccessApplied,
         reason: Reason::AccessNotApplied,
     };
+    pub(crate) const VOLUME_UNCHECKED: Self = Self {
+        condition: ConditionType::VolumeChecked,
+        reason: Reason::VolumeUnchecked,
+    };
+    pub(crate) const VOLUME_DAMAGED: Self = Self {
+        condition: ConditionType::VolumeIntact,
+        reason: Reason::VolumeDamaged,
+    };
+    pub(crate) const CLIENTS_UNPROTECTED: Self = Self {
+        condition: ConditionType::ClientsProtected,
+        reason: Reason::ClientsUnprotected,
+    };
+    pub(crate) const UPLOADS_SUPERSEDED: Self = Self {
+        condition: ConditionType::ArchiveHasOneWriter,
+        reason: Reason::UploadsSuperseded,
+    };
+    pub(crate) const LOGINS_ENDED: Self = Self {
+        condition: ConditionType::LoginsKept,
+        reason: Reason::LoginsEnded,
+    };
+    pub(crate) const TRANSACTIONS: Self = Self {
+        condition: ConditionType::TransactionsAtomic,
+        reason: Reason::TransactionsInUse,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
         Self::ACCESS_NOT_APPLIED,
@@ -126,6 +150,12 @@ impl Warning {
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,
         Self::ARCHIVE_ON_BROKER_VOLUME,
+        Self::VOLUME_UNCHECKED,
+        Self::VOLUME_DAMAGED,
+        Self::CLIENTS_UNPROTECTED,
+        Self::UPLOADS_SUPERSEDED,
+        Self::LOGINS_ENDED,
+        Self::TRANSACTIONS,
     ];
 
     /// Adds the condition if there are findings.

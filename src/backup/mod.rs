@@ -22,7 +22,7 @@ use crate::k8s::write::status::kubernetes_time;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::archive::find_risks;
+use crate::shared::archive::{find_risks, missing_pod};
 use crate::shared::last_backup::{LastBackup, Shortfalls, confirmed_gap, confirmed_losses};
 
 pub(crate) struct Observed {
@@ -78,6 +78,7 @@ impl Reconciler for RivvenBackup {
             let shortfalls = last.shortfalls.clone();
             (findings.incomplete, findings.not_pruned) =
                 (shortfalls.incomplete, shortfalls.not_pruned);
+            findings.superseded = shortfalls.superseded;
         }
         if view
             .desired
@@ -103,9 +104,11 @@ impl Reconciler for RivvenBackup {
         }
         if let Some((last, follower)) = last.as_mut().zip(findings.follower.as_ref()) {
             findings.is_unrecorded = update(&mut last.shortfalls, follower);
+            findings.superseded = follower.superseded.clone().or(findings.superseded);
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
         findings.missed = missed.filter(|missed| missed.is_open(confirmed_gap(self)));
+        findings.job.missing_pod = missing_pod(observer, self, names::BACKUP).await;
         findings.job.login = logins::confirmation(ctx, self).await;
         Ok(Observed {
             view,

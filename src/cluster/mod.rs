@@ -14,7 +14,7 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Findings, Input, Step};
+use rivven_fsm::cluster::{Findings, Input, Object, Step};
 use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
 
 use self::execute::canary::record_canary;
@@ -24,6 +24,7 @@ use self::observe::volumes::poll_interval;
 use self::observe::{ClusterView, observe_cluster};
 use crate::api::RivvenCluster;
 use crate::api::common::release;
+use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
@@ -59,8 +60,14 @@ impl Reconciler for RivvenCluster {
             conditions::connection_limit(observer, self, seen, first.zip(view.token.as_ref()))
                 .await;
 
-        let ([.., uid], mut findings) = (identity(&self.metadata), Findings::default());
+        let ([.., uid], set) = (
+            identity(&self.metadata),
+            view.live.get(&Object::StatefulSet),
+        );
+        let mut findings = observe::protection::observe(observer, self, seen, set);
         findings.connection_limit = limit;
+        findings.has_transactions =
+            seen.is_available(0) && first.is_some_and(|it| observer.brokers.has_transactions(it));
         findings.retention = retention_status(caches, memory, self, seen);
         findings.kept_records = conditions::kept_records(memory, self);
         findings.hold = hold(memory, self, (uid, None), ctx.now());
@@ -70,6 +77,15 @@ impl Reconciler for RivvenCluster {
         findings.lost_in_rebuilds = conditions::losses(self);
         findings.size_without_unit = self.spec.size_without_unit();
         if let Some(access) = state::remembered(observer, uid) {
+            // The pod may wait for the Secret with the logins, which is not watched.
+            if seen
+                .brokers
+                .iter()
+                .flat_map(|it| &it.pod)
+                .any(|pod| pod.has_started() == Some(false) && pod.unschedulable.is_none())
+            {
+                ctx.access_inputs.send(name_of(&self.metadata));
+            }
             let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
             findings.is_audited = mode == Some(Mode::Audit);
             findings.access_problems.clone_from(&access.problems);
@@ -133,6 +149,9 @@ impl Reconciler for RivvenCluster {
             Step::RecordCanary(state) => record_canary(executor, self, state).await,
             Step::RecordRebuild(stage) => {
                 execute::restore::record_rebuild(executor, self, *stage).await
+            }
+            Step::RetainVolume { volume } => {
+                execute::restore::retain_volume(executor, self, volume).await
             }
             _ => cluster_step(executor, self, &observed.view, brokers, step).await,
         }

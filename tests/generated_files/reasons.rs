@@ -25,6 +25,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Brokers and pods",
         "BrokerExited BrokerNotReady BrokerNotStopped BrokerRefused BrokerSilent \
          BrokerUnreachable BrokersStarting ConnectionLimitReached ContainerConfigError CrashLoop \
+         ClientsUnprotected NodeLost NodeUnreachable TransactionsInUse \
          ImagePullFailed OutOfMemory PodCannotStart PodFailed PodRefused Unschedulable",
     ),
     (
@@ -41,12 +42,12 @@ const SUBJECTS: &[(&str, &str)] = &[
          StaleVolume StoppedToGrow StorageClassChangeRefused \
          StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
          VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
-         WritesRefused",
+         VolumeRepaired VolumeUnchecked WritesRefused",
     ),
     (
         "Lost records",
         "NothingRestored RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing \
-         VolumeLost",
+         UploadsSuperseded VolumeDamaged VolumeLost",
     ),
     (
         "Backups and restores",
@@ -77,7 +78,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "TLS and access",
         "AccessNotApplied AclsNotWritten AuditMode AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
          CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
-         EnforcementUnknown ExternalAddressPending LoginRefused NameNotAllowed NotSupportedByBroker \
+         EnforcementUnknown ExternalAddressPending LoginRefused LoginsEnded NameNotAllowed NotSupportedByBroker \
          OpenToAllNamespaces OpenToOutside PasswordRotating RulesOff TlsSwitchRefused TokenRefused \
          TooManyAcls WaitingForProxy",
     ),

@@ -43,7 +43,7 @@ spec:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
-        resources: [persistentvolumeclaims, pods, pods/eviction, pods/resize]
+        resources: [persistentvolumeclaims, persistentvolumes, pods, pods/eviction, pods/resize]
       - apiGroups: [events.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
@@ -64,6 +64,12 @@ spec:
       expression: request.resource.resource
     - name: createsPod
       expression: variables.kind == 'pods' && request.operation == 'CREATE' && request.?subResource.orValue('') == ''
+    # A user adopts the Secret that a restore has brought back without its owner.
+    - name: adoptsSecret
+      expression: >-
+        variables.kind == 'secrets' && request.operation == 'UPDATE' && request.name.endsWith('-user') &&
+        !has(oldObject.metadata.ownerReferences) &&
+        oldObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'rivven-operator'
     - name: templates
       expression: >-
         request.operation == 'DELETE' || !(variables.kind in ['cronjobs', 'deployments', 'jobs', 'statefulsets']) ? [] :
@@ -103,8 +109,8 @@ spec:
       message: the operator may write finalizers, annotations and the status of custom resources, and not their spec
     - expression: >-
         request.resource.group in ['rivven.io', 'events.k8s.io', 'coordination.k8s.io'] ||
-        variables.kind in ['persistentvolumeclaims', 'pods'] ||
-        variables.objects.all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
+        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] ||
+        (variables.adoptsSecret ? [object] : variables.objects).all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
           has(by.controller) && by.controller && by.apiVersion.startsWith('rivven.io/') && (
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
             by.kind == 'RivvenConnect' && (o.metadata.name + '-').startsWith('rivven-connect-' + by.name + '-') ||
@@ -117,6 +123,14 @@ spec:
         request.name.matches('^data-rivven-.+-[0-9]+$') && (request.operation != 'CREATE' ||
           has(object.metadata.annotations) && 'rivven.io/restoring' in object.metadata.annotations)
       message: the operator may write only volume claims of brokers
+    - expression: >-
+        variables.kind != 'persistentvolumes' ||
+        request.operation == 'UPDATE' && oldObject.spec.?claimRef.?name.orValue('').matches('^data-rivven-.+-0$') &&
+        object.spec.persistentVolumeReclaimPolicy == 'Retain' &&
+        variables.objects.all(o,
+          o.spec.all(key, key == 'persistentVolumeReclaimPolicy' || object.spec[?key] == oldObject.spec[?key]) &&
+          o.metadata.all(key, key == 'managedFields' || object.metadata[?key] == oldObject.metadata[?key]))
+      message: the operator may only set the volume of a broker to Retain
     - expression: "!variables.createsPod || request.?dryRun.orValue(false)"
       message: the operator may create pods only as a dry run
     - expression: >-

@@ -9,6 +9,7 @@ use super::brokers::Reported;
 use super::certificate::{self, Verdict};
 use super::history::{Halt, Revision};
 use super::references::References;
+use super::revision::Optional;
 use super::stored::Stored;
 use crate::api::quantity::bytes;
 use crate::api::{Allowed, AuthMechanism, RivvenClusterSpec};
@@ -40,8 +41,8 @@ pub(super) struct Chosen {
 pub(super) struct Outcome {
     /// The reason why the running pod must stay.
     pub(super) refusal: Option<Cause>,
-    /// Kubernetes admits the pod only without the container that trims its log.
-    pub(super) omit_trimmer: bool,
+    /// Kubernetes admits the pod only without these containers, for this reason.
+    pub(super) omitted: Option<(Vec<Optional>, String)>,
 }
 
 pub(super) fn choose(
@@ -70,7 +71,9 @@ pub(super) fn choose(
         ..*input
     };
     let mut requested = history.with_generation(&stored.requested, &input);
-    requested.trimmer_image.take_if(|_| checked.omit_trimmer);
+    if let Some((containers, why)) = &checked.omitted {
+        requested = requested.without(containers, why);
+    }
     let template = requested.template(&input);
     let can_roll_back =
         stored.stateful_set.is_some() && history.can_roll_back(&input, &reported.brokers);
@@ -81,10 +84,10 @@ pub(super) fn choose(
     let fallback = history
         .proven
         .as_ref()
-        .filter(|_| halt.is_some())
-        .map(|proven| match &history.accepted {
+        .zip(halt.as_ref())
+        .map(|(proven, halt)| match &history.accepted {
             Some(accepted) if accepted.spec.replicas == 1 => {
-                proven.with_policies_of(&accepted.spec)
+                proven.with_policies_of(accepted, &input, &halt.template)
             }
             _ => proven.clone(),
         });
@@ -150,6 +153,7 @@ impl Chosen {
 /// Builds the admission input from the requested spec and the state of the running brokers.
 fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> fsm::Candidate {
     let mut spec = stored.cluster.spec.requested(stored.key.name);
+    spec.storage_bytes = bytes(&requested.spec.storage.size).unwrap_or(spec.storage_bytes);
     if let Err(problem) = requested.check() {
         spec.problems.push(format!(
             "annotation {}: {problem}",
@@ -163,7 +167,12 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
         spec.auth = false;
     }
     let accepted = stored.history.accepted.as_ref();
-    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins());
+    // Logins that have ended without a confirmation can be put back as they were.
+    let is_revert = stored
+        .history
+        .logins_ended
+        .is_some_and(|it| !stored.has_confirmed_open(it));
+    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins()) && !is_revert;
     spec.problems.extend(
         requested
             .spec

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 
 use super::history::{History, Revision};
 use super::live::cached_object;
-use super::{certificate, default_image};
+use super::{certificate, default_image, failed_start};
+use crate::api::quantity::bytes;
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{Freshness, capabilities};
 use crate::cluster::{moves, render};
@@ -55,11 +57,14 @@ pub(super) struct Stored<'a> {
     /// The requested storage class is the one that the volumes have.
     pub(super) keeps_storage_class: bool,
     pub(super) rebuild: Stage,
+    /// Why `requested` has a larger `storage.size` than the spec.
+    pub(super) kept_size: Option<String>,
 }
 
 pub(super) async fn read_stored<'a>(
     observer: &Observer,
     cluster: &'a RivvenCluster,
+    now: DateTime<Utc>,
 ) -> Result<Stored<'a>, ObserveError> {
     let key = ObjectKey::of(cluster);
     let is_first_attempt =
@@ -83,14 +88,26 @@ pub(super) async fn read_stored<'a>(
         || history_from_config_map(&observer.caches, key, map.as_ref(), rebuild),
         History::of,
     );
-    history.needs_repair = history
+    if history
         .accepted
         .as_ref()
         .is_some_and(Revision::needs_trimmer)
-        && broker_pod(&observer.caches, key, 0)
-            .is_some_and(|pod| pod::facts(&pod).is_killed_at_start());
+        && let Some(live) = broker_pod(&observer.caches, key, 0)
+    {
+        // A broker that has its trimmer is killed for another reason, which a new template would not fix.
+        let is_newest = |it: &Revision| {
+            it.generation >= render::Generation::NEWEST
+                && it.trimmer_image.as_deref() == observer.settings.backup_image.as_deref()
+        };
+        history.needs_repair = pod::facts(&live).is_killed_at_start()
+            && !history.accepted.as_ref().is_some_and(is_newest);
+        if let Some(set) = &stateful_set {
+            failed_start::adapt(&mut history, set, &live, now);
+        }
+    }
     let recorded = cluster.annotations().get(names::MOVES);
     let mut requested = history.requested(cluster);
+    let kept_size = keep_size(&observer.caches, key, &history, &mut requested);
     let is_first_pod =
         history.proven.is_none() && is_first_pod(&observer.caches, cluster).unwrap_or(false);
     // Without its record, the image that a StatefulSet has pulled is unknown.
@@ -129,6 +146,7 @@ pub(super) async fn read_stored<'a>(
         stateful_set,
         requested,
         rebuild,
+        kept_size,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod,
         unsupported,
@@ -140,6 +158,40 @@ pub(super) async fn read_stored<'a>(
         moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
+}
+
+/// Volumes cannot shrink, and that must not hold back the rest of a reverted commit.
+fn keep_size(
+    caches: &Caches,
+    key: ObjectKey<'_>,
+    history: &History,
+    requested: &mut Revision,
+) -> Option<String> {
+    // Earlier releases refused the whole spec. To apply it at their upgrade could restart a broker.
+    let accepted = history
+        .accepted
+        .as_ref()
+        .filter(|it| it.generation >= render::Generation::CHECKED)?;
+    let (size, before) = (
+        &mut requested.spec.storage.size,
+        &accepted.spec.storage.size,
+    );
+    let wanted = bytes(size).filter(|it| Some(*it) < bytes(before))?;
+    let claims = own_claims(caches, key);
+    let provisioned = claims
+        .iter()
+        .filter_map(|it| pod::claim(it, key.uid).capacity)
+        .max();
+    let least = match provisioned {
+        Some(capacity) if capacity <= wanted => return None,
+        Some(capacity) if provisioned < bytes(before) => fsm::quantity(capacity),
+        _ => before.clone(),
+    };
+    let why = format!(
+        "storage.size was reduced to {size}, but the volumes have {least} and cannot shrink: set it back; the rest of the spec applies"
+    );
+    *size = least;
+    Some(why)
 }
 
 /// Returns the revision with this operator's image for its sidecars, or else with the running one.
@@ -295,6 +347,10 @@ impl Stored<'_> {
         self.own_set().is_some_and(|set| {
             set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] == NO_VOLUME
         })
+    }
+
+    pub(super) fn has_confirmed_open(&self, logins_ended: i64) -> bool {
+        self.cluster.annotations().get(names::CONFIRM_OPEN) == Some(&logins_ended.to_string())
     }
 
     pub(super) fn has_finalizer(&self) -> bool {

@@ -169,7 +169,14 @@ impl Fleet {
 
     pub fn access(&self) -> Access {
         let fleet = self.clone();
-        Access::Piped(Arc::new(move |address, port| fleet.reach(address, port)))
+        Access::Piped(Arc::new(move |address, port| {
+            let plain = fleet.reach(address, port);
+            if address.tls.is_some() {
+                super::proxy::serve_tls(&fleet.0.sim, plain)
+            } else {
+                plain
+            }
+        }))
     }
 
     /// Delays each response of the brokers in a namespace.
@@ -754,7 +761,11 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             .pointer("/spec/containers/0/image")
             .and_then(Value::as_str)
             .unwrap_or_default();
-        let version = image.rsplit(':').next().unwrap_or_default();
+        let version = image
+            .rsplit(':')
+            .next()
+            .unwrap_or_default()
+            .replace("latest", "0.0.22");
         if let Some(connectors) = pod["metadata"]["annotations"]["rivven.io/connectors"].as_str() {
             worker(connectors, &fleet)
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
@@ -763,6 +774,7 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             fleet.proxy.status(&fleet.sim).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
             json!({
+                "proxy": fleet.reports.lock().unwrap().get("proxy"),
                 "status": "healthy", "node_id": 1, "node_id_str": address.pod, "is_leader": true, "leader_id": 1,
                 "cluster_mode": false,
             })

@@ -67,8 +67,12 @@ pub(super) const PYTHON_CLIENT: Optional = Optional {
     name: "Rivven's client for Python 3.12",
     installer: "micromamba",
     install: tools::python_client,
-    tests: &[("crates/proxy", "published::the_python_client")],
-    substitutes: &[],
+    tests: &[
+        ("crates/proxy", "campaign::python_"),
+        ("crates/proxy", "examples::python_"),
+        ("crates/proxy", "published::the_python_client"),
+    ],
+    substitutes: &[("crates/proxy", "campaign::rust_clients")],
 };
 pub(super) const ALL: &[Optional] = &[MYSQL, NEWEST_POSTGRES, OPENSEARCH, AZURITE, PYTHON_CLIENT];
 

@@ -134,9 +134,8 @@ fn install_for_broker() -> Result<()> {
     tools::for_pipelines()?;
     if level::is_long() {
         tools::connect()?;
-        optional::PYTHON_CLIENT.install()?;
     }
-    Ok(())
+    optional::PYTHON_CLIENT.install()
 }
 
 pub(super) fn install_for_worker() -> Result<()> {
@@ -174,6 +173,7 @@ pub(crate) fn benchmark() -> Result<()> {
         .env("RIVVEN_BENCHMARK", "1")
         .env(level::EXACT_BOUNDS, "1")
         .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
+        .env("RIVVEN_PROXY", checkout::released("rivven-proxy")?)
         .env("RIVVEN_WORKER", checkout::released("rivven-worker")?)
         .show()
 }

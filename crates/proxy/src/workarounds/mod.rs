@@ -10,6 +10,7 @@ mod requests;
 mod settings;
 mod table;
 mod transactions;
+mod unsynced;
 mod writes;
 
 pub(crate) use groups::Assignment;

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::gaps::Gaps;
 use super::peer::Peer;
 use super::transactions::{Filtered, Transactions};
+use super::unsynced::Unsynced;
 use crate::budget::{Budget, Reserved};
 use crate::frames::error;
 use crate::upstream::{Start, Upstream};
@@ -44,12 +45,14 @@ pub(crate) enum Page {
 pub(super) struct Reads {
     gaps: Gaps,
     pages: Budget,
+    pub(super) unsynced: Unsynced,
 }
 
 impl Reads {
     pub(super) fn new() -> Self {
         Self {
             gaps: Gaps::default(),
+            unsynced: Unsynced::default(),
             pages: Budget::in_proxy(),
         }
     }
@@ -112,6 +115,7 @@ impl Reads {
                 awaited = Some(broker.share.reserve(size).await?);
                 continue;
             };
+            self.unsynced.wait(partition).await;
             if !peer.reads_committed(*isolation_level)
                 || transactions.all_committed(partition, offset).await
             {

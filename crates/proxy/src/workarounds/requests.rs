@@ -38,7 +38,7 @@ pub(crate) struct Workarounds {
     pub(super) transactions: Transactions,
     broker: SocketAddrV4,
     groups: Groups,
-    reads: Reads,
+    pub(super) reads: Reads,
 }
 
 impl Workarounds {

@@ -48,6 +48,10 @@ impl Workarounds {
             return Ok(refusal);
         }
         let (topic, transactions) = (records.topic.as_str(), &self.transactions);
+        let store = async {
+            let _unsynced = self.reads.unsynced.add(topic, records.partition);
+            store.await
+        };
         let Some(sequence) = records.sequence else {
             return transactions.write_outside(topic, store).await;
         };

@@ -64,7 +64,9 @@ pub(crate) async fn find_unused(
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    bail!("the slot {name} is in use: give each source its own slot_name")
+    bail!(
+        "the slot {name} is in use: give each source its own slot_name, or, if the worker has lost its node, keep the slot and wait for wal_sender_timeout"
+    )
 }
 
 /// How much WAL a slot may hold back before the server invalidates it, if there is a limit.

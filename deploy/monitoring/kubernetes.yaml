@@ -406,6 +406,30 @@ spec:
           for: 15m
           labels:
             severity: warning
+        - alert: RivvenVolumeDamaged
+          annotations:
+            description: The condition VolumeIntact names the partitions, and says how to confirm
+              the damage.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: A power cut has hidden records or reused offsets in cluster {{ $labels.namespace
+              }}/{{ $labels.name }}
+          expr: max by (namespace, name) (rivven_operator_condition{type="VolumeIntact",status="False"})
+            == 1
+          for: 0m
+          labels:
+            severity: critical
+        - alert: RivvenBrokerUnprotected
+          annotations:
+            description: Acknowledged records can be lost. The condition VolumeChecked or ClientsProtected
+              says why.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without
+              a protection
+          expr: max by (namespace, name) (rivven_operator_condition{reason=~"VolumeUnchecked|ClientsUnprotected"})
+            == 1
+          for: 15m
+          labels:
+            severity: warning
         - alert: RivvenRestartAdvised
           annotations:
             description: Restart them when convenient. The condition RestartAdvised names the

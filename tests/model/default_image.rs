@@ -44,7 +44,7 @@ async fn a_cluster_that_never_pulled_its_image_switches_to_the_published_one() {
     let mut world: World = World::new(1);
     world
         .sim
-        .behave_image(UNPUBLISHED, Behaviour::ImagePullFails);
+        .behave_image(UNPUBLISHED, Behaviour::Waits("rivven", "ImagePullBackOff"));
     create_with_unpublished_image(&mut world);
     reports(&world, "ImagePullFailed").await;
     restart_operator(&mut world).await;

@@ -404,13 +404,16 @@ fn follow<B: Served>(world: &World<B>, section: &str) {
                 }
             }
             ["kubectl", "delete", kinds, "--selector", selector] => {
+                let (selector, required) = selector.split_once(',').unwrap();
                 let (label, value) = selector.split_once('=').unwrap();
                 for resource in MADE {
                     let kind = resource.split('.').next().unwrap();
                     assert!(kinds.split(',').any(|named| named == kind), "{kind}");
                     for object in world.list(resource) {
                         let metadata = &object["metadata"];
-                        if metadata["labels"][label] == value {
+                        if metadata["labels"][label] == value
+                            && metadata["labels"][required].is_string()
+                        {
                             let name = metadata["name"].as_str().unwrap();
                             world.delete(resource, name);
                         }

@@ -8,7 +8,7 @@ use crate::one_broker::{reports, restart_operator, running};
 use crate::support::broker::Fleet;
 use crate::support::{
     CLUSTERS, TOPICS, World, assert_message, assert_phase, change, cluster, condition, items, pods,
-    released, restarted, status, text, topic_of_x,
+    released, restarted, status, text, topic_of_x, until,
 };
 
 const ALL: &str = "check-volume rivven tls-proxy wal-trimmer";
@@ -234,7 +234,10 @@ async fn the_use_of_transactions_is_a_condition() {
     let world: World = World::with(released()).await;
     assert!(condition(&status(&world), "TransactionsAtomic").is_null());
     world.fleet.report("proxy", json!({ "transactions": true }));
-    world.pass(70).await;
+    until(&world, "the next health check", |status| {
+        condition(status, "TransactionsAtomic").is_object()
+    })
+    .await;
     assert_phase(&status(&world), "Ready", "AsWanted");
     assert_message(
         &condition(&status(&world), "TransactionsAtomic"),

@@ -122,18 +122,16 @@ async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_with_records_or_without_a_count_is_not_reported_as_empty() {
-    for how in [written(), Behaviour::EndsWith(0, String::new())] {
-        let world = begun(restored("x", "Retain"), how);
-        world.settle().await.unwrap();
-        assert_eq!(status(&world)["message"], "1 of 1 broker ready");
-    }
+async fn a_restore_with_records_is_not_reported_as_empty() {
+    let world = begun(restored("x", "Retain"), written());
+    world.settle().await.unwrap();
+    assert_eq!(status(&world)["message"], "1 of 1 broker ready");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_result_counts_neither_as_complete_nor_as_empty() {
     let truncated = r#"{"point":"20200101T020000Z","records":12,"leftOut":"paym"#;
-    for result in [truncated, r#"{"point":"20200101T020000Z"}"#] {
+    for result in ["", truncated, r#"{"point":"20200101T020000Z"}"#] {
         let how = Behaviour::EndsWith(0, result.to_owned());
         let world = begun(restored("x", "Retain"), how);
         world.settle().await.unwrap();

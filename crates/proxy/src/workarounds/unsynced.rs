@@ -62,7 +62,13 @@ mod tests {
     #[test]
     fn a_page_waits_only_for_earlier_writes_to_its_partition() {
         for written in [Some(0), None] {
-            let (unsynced, partition) = (Unsynced::default(), Partition::new("orders", 0));
+            let (unsynced, partition) = (
+                Unsynced::default(),
+                Partition {
+                    topic: "orders".to_owned(),
+                    index: 0,
+                },
+            );
             let earlier = unsynced.add("orders", written);
             let _others = [
                 unsynced.add("orders", Some(1)),

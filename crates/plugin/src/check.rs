@@ -353,6 +353,13 @@ fn operation(seen: &Seen) -> Vec<Point> {
         .iter()
         .filter_map(|pod| brokers::container(pod, names::CONTAINER));
     let all = |holds: fn(&Container) -> bool| containers.clone().all(holds);
+    // With a proxy, that container has the readiness probe.
+    let probes_readiness = seen.pods.iter().all(|pod| {
+        let mut both = [names::CONTAINER, "tls-proxy"]
+            .into_iter()
+            .filter_map(|name| brokers::container(pod, name));
+        both.any(|container| container.readiness_probe.is_some())
+    });
     let scraped = !spec.network_policy.enabled || !spec.network_policy.monitoring_from.is_empty();
     let metrics = if spec.metrics.enabled {
         "Name the namespace of Prometheus in networkPolicy.monitoringFrom."
@@ -379,9 +386,7 @@ fn operation(seen: &Seen) -> Vec<Point> {
         .of_brokers(any_runs),
         Point::new(
             "Kubernetes probes the brokers",
-            all(|container| {
-                container.liveness_probe.is_some() && container.readiness_probe.is_some()
-            }),
+            all(|container| container.liveness_probe.is_some()) && probes_readiness,
             "The operator's probes were removed from the pods: restart the brokers.",
         )
         .of_brokers(any_runs),

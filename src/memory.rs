@@ -50,6 +50,8 @@ pub(crate) struct State {
     // A cluster.
     /// The content of its auth Secret, to recreate the Secret if somebody deletes it.
     pub auth: Option<Box<(Token, Option<Login>)>>,
+    /// The hash of the Job that asked its image for the version, and the answer.
+    pub image_version: Option<Box<(String, Option<String>)>>,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,

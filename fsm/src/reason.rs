@@ -333,8 +333,8 @@ reasons! {
     /// The broker refused a write, usually because its disk is full or fails. What it writes before
     /// its next restart can be lost.
     WritesRefused needs person => "Raise `storage.size` or restart the broker, and delete no records before that: see docs/on-call.md#a-disk-is-full.",
-    /// A Job runs the new image before the only broker stops for it.
-    CheckingImage => "Wait; the broker keeps its current image until the Job has succeeded.",
+    /// A Job runs an image before the only broker stops for it, or before several new brokers start with it.
+    CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.
     ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
     /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
@@ -407,7 +407,7 @@ reasons! {
     /// `storage.size` has no unit, so it is a few bytes.
     SizeWithoutUnit => "Add the unit to `storage.size`.",
     /// The broker's proxy has not confirmed a login or a rule yet.
-    WaitingForProxy => "Wait some seconds; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
+    WaitingForProxy => "Wait some seconds, or for the restart that the message names; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
     /// A user's password is being replaced. Both passwords are valid meanwhile.
     PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
     /// Clients log in, but access rules are not enabled.

@@ -225,6 +225,11 @@ impl Warning {
 /// Adds a finding to the message of a Ready object.
 pub(crate) fn mention<S>(decision: &mut Decision<S>, finding: &str) {
     if decision.phase == Phase::Ready {
-        decision.message = format!("{}, but {finding}", decision.message);
+        let joint = if decision.message.contains(", but ") {
+            "; also,"
+        } else {
+            ", but"
+        };
+        decision.message = format!("{}{joint} {finding}", decision.message);
     }
 }

@@ -162,6 +162,22 @@ impl RivvenClusterSpec {
         self.maintenance_windows.iter().map(window).collect()
     }
 
+    /// Returns the settings that must change together with `replicas: 1`.
+    pub(crate) fn factors_of_one_broker(&self) -> Vec<&'static str> {
+        let factors = [
+            (
+                self.config.default_replication_factor,
+                "config.defaultReplicationFactor: 1",
+            ),
+            (
+                self.config.min_insync_replicas,
+                "config.minInsyncReplicas: 1",
+            ),
+        ];
+        let higher = factors.into_iter().filter(|(value, _)| *value > 1);
+        higher.map(|(_, edit)| edit).collect()
+    }
+
     /// Compares quantities by value, which CEL rules cannot do on every supported Kubernetes.
     fn auto_expand_problems(&self, storage_bytes: u64) -> Option<String> {
         let auto = self.storage.auto_expand.as_ref()?;

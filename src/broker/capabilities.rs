@@ -76,6 +76,11 @@ pub(crate) fn may_need_workarounds(version: &str) -> bool {
     proxy_knows_protocol(version) || Version::parse(version.trim_start_matches('v')).is_err()
 }
 
+/// Returns true if the tag does not show what the broker can do.
+pub(crate) fn is_unknown(version: &str) -> bool {
+    capabilities(version) == UNKNOWN
+}
+
 /// Returns the capabilities of `version`.
 pub fn capabilities(version: &str) -> Capabilities {
     match Version::parse(version.strip_prefix('v').unwrap_or(version)) {

@@ -23,7 +23,6 @@ use self::observe::conditions::{self, not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
 use self::observe::{ClusterView, observe_cluster};
 use crate::api::RivvenCluster;
-use crate::api::common::release;
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
@@ -90,10 +89,7 @@ impl Reconciler for RivvenCluster {
             findings.is_audited = mode == Some(Mode::Audit);
             findings.access_problems.clone_from(&access.problems);
         }
-        let version = release(&self.spec.image, &self.spec.version);
-        if semver::Version::parse(version.trim_start_matches('v')).is_err() {
-            findings.unknown_version = Some(version.to_owned());
-        }
+        findings.single_broker_edit = observe::default_image::single_broker_edit(&self.spec);
         if !seen.admission.refusals().is_empty() {
             findings.not_allowed = not_allowed_in_force(caches, &observer.settings, self);
         }

@@ -56,7 +56,7 @@ pub(super) async fn record_outcome(
         .annotate(restore, names::LAST_RESTORE, &json!(last).to_string())
         .await?;
     Ok(format!(
-        "recorded that {} records were written",
-        if outcome.dry_run { 0 } else { outcome.written }
+        "recorded that the restore wrote {}",
+        rivven_fsm::guard::count(if outcome.dry_run { 0 } else { outcome.written }, "record")
     ))
 }

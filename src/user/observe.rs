@@ -5,7 +5,8 @@ use std::sync::Arc;
 use chrono::TimeDelta;
 use kube::ResourceExt;
 use rivven_broker_client::scram::Verifier;
-use rivven_fsm::access::Confirmation;
+use rivven_fsm::Reason;
+use rivven_fsm::access::{Confirmation, Proxy};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::user::{Observation, Rotation};
@@ -80,6 +81,11 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
     let access = state::current(&ctx.observer, ObjectKey::of(cluster)).await;
     let seen = &mut view.observation;
     seen.has_logins = true;
+    if access.proxy == Proxy::Absent {
+        let mut waits = cluster.status.iter().flat_map(|it| &it.blocked_by);
+        let window = waits.find(|it| it.reason == Reason::OutsideMaintenanceWindow.as_str());
+        seen.awaited_window = window.map(|it| it.message.clone());
+    }
     if seen.deletion {
         if access.has_revoked(&seen.login, &logins::salt(key.uid)) {
             seen.confirmation = Confirmation::Confirmed;

@@ -21,6 +21,7 @@ mod default_image;
 mod external;
 mod extreme_values;
 mod faults;
+mod first_manifest;
 mod first_start;
 mod formation;
 mod generations;

@@ -2,7 +2,8 @@
 
 use super::facts::partitions::named;
 use super::facts::{
-    Capabilities, Move, Partition, Partitions, Prerequisite, RequestedSpec, quantity,
+    Broker, Capabilities, Membership, Move, Partition, Partitions, Prerequisite, RequestedSpec,
+    quantity,
 };
 use crate::guard::{Guard, list, refusals};
 use crate::reason::Reason;
@@ -56,6 +57,25 @@ impl Candidate {
             halted: None,
             forced_version: None,
         }
+    }
+
+    /// A cluster that has never formed has no records, so a single broker of any version may replace
+    /// it. Only its volumes still restrict the spec. `has_history`: an annotation or a pod shows that the
+    /// volumes may have served.
+    #[must_use]
+    pub fn restarting_if_never_formed(mut self, brokers: &[Broker], has_history: bool) -> Self {
+        let mut memberships = brokers.iter().filter_map(Broker::membership);
+        let is_empty = !has_history && memberships.all(|it| *it == Membership::Unknown);
+        if let Some(accepted) = &mut self.accepted
+            && self.clusters
+            && self.requested.replicas == 1
+            && is_empty
+        {
+            (accepted.replicas, accepted.tls) = (1, self.requested.tls);
+            accepted.version.clone_from(&self.requested.version);
+            self.clusters = self.capabilities.clustering;
+        }
+        self
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod retry;
 pub mod rollback;
 pub mod step;
 mod summary;
+pub mod version_check;
 
 pub use admission::{Candidate, admit};
 pub use decide::{

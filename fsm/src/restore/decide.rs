@@ -9,7 +9,7 @@ use super::observation::{Observation, Outcome};
 use super::step::Step;
 use crate::decision::{ConditionType, Decision};
 use crate::facts::{Cluster, Presence, attempts};
-use crate::guard::{Guard, joined, refusals};
+use crate::guard::{Guard, count, joined, refusals};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 
@@ -59,16 +59,20 @@ fn finished(observed: &Observation, done: &Outcome) -> Decision<Step> {
         headers_lost,
         ..
     } = done;
+    let (records, were) = (
+        count(written, "record"),
+        if *written == 1 { "was" } else { "were" },
+    );
     let message = if (*written, *there) == (0, 0) {
         // The record counts are lost if the Job's pod is deleted, because only the pod reports them.
         "the restore succeeded but reported no records: the backup holds none, or its pod was deleted before the result was read".to_owned()
     } else if done.dry_run {
         format!(
-            "{written} records would be written, {there} already exist; set spec.dryRun to false to write them"
+            "{records} would be written, {there} already exist; set spec.dryRun to false to write them"
         )
     } else {
         format!(
-            "{written} records were written, {there} already existed; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
+            "{records} {were} written, {there} already existed; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
         )
     };
     let note = observed.unnoted.clone().map(Step::Note);

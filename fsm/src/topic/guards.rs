@@ -68,7 +68,7 @@ fn cannot_replicate(observed: &Observation) -> Option<String> {
     );
     (is_standalone && replication > 1).then(|| {
         format!(
-            "replicationFactor {replication} is requested, but the brokers of this cluster do not replicate: set it to 1"
+            "replicationFactor {replication} is requested, but the brokers of this cluster do not replicate: set {} to 1", fields_above(observed, 1)
         )
     })
 }
@@ -85,9 +85,19 @@ fn more_replicas_than_brokers(observed: &Observation) -> Option<String> {
     let replication = observed.requested.replication;
     (replication > brokers).then(|| {
         format!(
-            "replicationFactor {replication} is requested, but the cluster has {brokers} brokers: set it to at most {brokers}"
+            "replicationFactor {replication} is requested, but the cluster has {brokers} brokers: set {} to at most {brokers}", fields_above(observed, brokers)
         )
     })
+}
+
+/// Names what must be lowered with the replication factor, so that one edit is enough.
+fn fields_above(observed: &Observation, replicas: u32) -> &'static str {
+    let in_sync = observed.requested.config.get("min.insync.replicas");
+    if in_sync.and_then(|it| it.parse().ok()) > Some(replicas) {
+        "it and config.minInsyncReplicas"
+    } else {
+        "it"
+    }
 }
 
 fn managed_by_older(observed: &Observation) -> Option<String> {
@@ -102,7 +112,7 @@ fn exists_and_is_not_ours(observed: &Observation) -> Option<String> {
     let topic = &observed.requested.topic;
     (observed.exists() && !observed.is_marked() && !observed.adopt).then(|| {
         format!(
-            "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName"
+            "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName; until then, its config and acls are not in force"
         )
     })
 }

@@ -158,7 +158,14 @@ fn by_proxy(observed: &Observation) -> Decision<Step> {
                 message,
             )
         }
-        (Cluster::Ready { .. }, Some(cause)) if observed.confirmation == Confirmation::Pending => {
+        (Cluster::Ready { .. }, Some(mut cause))
+            if observed.confirmation == Confirmation::Pending =>
+        {
+            if let Some(window) = &observed.awaited_window {
+                cause.message = format!(
+                    "the login {login} works once the broker has restarted with logins: {window}"
+                );
+            }
             Decision::waiting(Kind::User, recorded, changing(observed), cause)
         }
         (Cluster::Ready { .. }, Some(cause)) => waiting(observed, cause),

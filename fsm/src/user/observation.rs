@@ -31,6 +31,8 @@ pub struct Observation {
     pub cluster: Cluster,
     /// The cluster's proxy checks logins, or will after its next restart.
     pub has_logins: bool,
+    /// What the restart that turns logins on waits for.
+    pub awaited_window: Option<String>,
     /// The groups and roles that the user does not get. The rest of the spec is in force.
     pub refusals: Vec<Cause>,
     /// Why the password in `passwordSecretRef` cannot be used.
@@ -56,6 +58,7 @@ impl Observation {
             cluster,
             has_logins: false,
             refusals: Vec::new(),
+            awaited_window: None,
             password_problem: None,
             secret: Presence::Missing,
             rotation: Rotation::None,

@@ -155,6 +155,13 @@ impl Brokers {
         request.await.ok()
     }
 
+    /// Returns the version of a broker that belongs to no cluster, if it responds.
+    pub(crate) async fn uncached_version(&self, address: &BrokerAddress) -> Option<String> {
+        let caller = &self.shared.caller;
+        let request = caller.timed("version", admin::version(caller, address));
+        request.await.ok()
+    }
+
     /// Drops the cached state of the matching Connect workers.
     pub fn forget_workers(&self, namespace: &str, matches: impl Fn(&str) -> bool) {
         self.shared.workers.forget(namespace, matches);

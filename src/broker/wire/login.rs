@@ -171,7 +171,7 @@ impl fmt::Debug for Login {
 }
 
 fn refused(why: impl fmt::Display) -> Error {
-    let words = one_line(&format!("the broker rejects the operator's login: {why}"));
+    let words = one_line(&format!("the broker rejects the login: {why}"));
     Error::Refused {
         class: Class::Unauthorized,
         words,

@@ -28,7 +28,10 @@ impl Claim<'_> {
         let what = if point.is_empty() {
             "the records of the backup".to_owned()
         } else {
-            format!("{records} records of the restore point {point}")
+            format!(
+                "{} of the restore point {point}",
+                rivven_fsm::guard::count(records, "record")
+            )
         };
         let done = format!("volume claim {} holds {what}", self.name);
         self.annotate(names::RESTORING, None, done).await

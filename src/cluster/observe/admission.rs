@@ -11,6 +11,7 @@ use super::history::{Halt, Revision};
 use super::references::References;
 use super::revision::Optional;
 use super::stored::Stored;
+use crate::api::common::reference;
 use crate::api::quantity::bytes;
 use crate::api::{Allowed, AuthMechanism, RivvenClusterSpec};
 use crate::broker::capabilities;
@@ -43,6 +44,17 @@ pub(super) struct Outcome {
     pub(super) refusal: Option<Cause>,
     /// Kubernetes admits the pod only without these containers, for this reason.
     pub(super) omitted: Option<(Vec<Optional>, String)>,
+    pub(super) version: ImageVersion,
+}
+
+/// What the image of a new cluster says about itself.
+#[derive(Default, PartialEq)]
+pub(super) enum ImageVersion {
+    /// It was not asked, or gave no answer.
+    #[default]
+    Unknown,
+    Awaited,
+    Known(String),
 }
 
 pub(super) fn choose(
@@ -92,7 +104,7 @@ pub(super) fn choose(
             _ => proven.clone(),
         });
     let accepted = fallback.as_ref().or(history.accepted.as_ref());
-    let admission = fsm::admit(&fsm::Candidate {
+    let candidate = fsm::Candidate {
         accepted: accepted.map(|revision| {
             let mut accepted = revision.spec.requested(input.name);
             if stored.keeps_storage_class {
@@ -107,9 +119,14 @@ pub(super) fn choose(
         certificate_problem: certificate.problem.clone(),
         certificate_divides: certificate.trust_error.clone(),
         halted: halt.as_ref().map(|halt| halt.message.clone()),
-        ..candidate(stored, reported, &requested)
-    })
-    .after_pod_check(checked.refusal.as_ref());
+        ..candidate(stored, reported, &requested, &checked.version)
+    };
+    let candidate = candidate.restarting_if_never_formed(&reported.brokers, stored.has_history);
+    let mut admission = fsm::admit(&candidate).after_pod_check(checked.refusal.as_ref());
+    if checked.version == ImageVersion::Awaited {
+        let image = reference(&requested.spec.image, &requested.spec.version);
+        admission = fsm::version_check::awaiting(&admission, &image);
+    }
     let in_force = match &admission {
         fsm::Admission::Accepted => Some(requested.clone()),
         fsm::Admission::Kept(_) => accepted.cloned().map(Box::new),
@@ -151,7 +168,12 @@ impl Chosen {
 }
 
 /// Builds the admission input from the requested spec and the state of the running brokers.
-fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> fsm::Candidate {
+fn candidate(
+    stored: &Stored<'_>,
+    reported: &Reported,
+    requested: &Revision,
+    answer: &ImageVersion,
+) -> fsm::Candidate {
     let mut spec = stored.cluster.spec.requested(stored.key.name);
     spec.storage_bytes = bytes(&requested.spec.storage.size).unwrap_or(spec.storage_bytes);
     if let Err(problem) = requested.check() {
@@ -172,16 +194,27 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
         .history
         .logins_ended
         .is_some_and(|it| !stored.has_confirmed_open(it));
-    let has_open_clients = accepted.is_some_and(|it| !it.proxy_checks_logins()) && !is_revert;
-    spec.problems.extend(
-        requested
-            .spec
-            .login_problems(requested.capabilities(), has_open_clients),
-    );
+    let has_served = |it: &Revision| stored.has_history || !it.capabilities().clustering;
+    let has_open_clients =
+        accepted.is_some_and(|it| has_served(it) && !it.proxy_checks_logins()) && !is_revert;
+    let mut can = requested.capabilities();
+    if let ImageVersion::Known(version) = answer
+        && !capabilities::capabilities(version).clustering
+    {
+        can = capabilities::capabilities(version);
+        spec.version = format!("{} ({version})", spec.version);
+    }
+    spec.problems
+        .extend(requested.spec.login_problems(can, has_open_clients));
+    let factors = requested.spec.factors_of_one_broker();
+    if spec.replicas > 1 && !can.clustering && !factors.is_empty() {
+        spec.unsupported
+            .push(format!("for one broker, also set {}", factors.join(", ")));
+    }
     spec.unsupported.extend(stored.unsupported.iter().cloned());
     let clusters = match &stored.history.accepted {
         Some(accepted) => accepted.capabilities().clustering,
-        None => requested.capabilities().clustering,
+        None => can.clustering,
     };
     let version = stored.cluster.spec.release();
     let is_safe_downgrade = fsm::rollback::is_safe_downgrade(
@@ -208,7 +241,7 @@ fn candidate(stored: &Stored<'_>, reported: &Reported, requested: &Revision) -> 
                 .get(names::FORCE_VERSION)
                 .cloned()
         },
-        ..fsm::Candidate::first(spec, requested.capabilities())
+        ..fsm::Candidate::first(spec, can)
     }
 }
 

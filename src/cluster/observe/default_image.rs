@@ -35,6 +35,16 @@ pub(super) fn resolve(
     }
 }
 
+/// Returns the fields to set for the released broker. `None`: the spec names a known version of
+/// another image, which is a build of its own.
+pub(in crate::cluster) fn single_broker_edit(spec: &RivvenClusterSpec) -> Option<String> {
+    let is_official = [DEFAULT, PUBLISHED].contains(&spec.image.as_str());
+    let mut fields = Vec::from_iter(is_official.then_some("version: 0.0.22"));
+    fields.push("replicas: 1");
+    fields.extend(spec.factors_of_one_broker());
+    (is_official || capabilities::is_unknown(spec.release())).then(|| fields.join(", "))
+}
+
 fn never_pulled(pod: &Pod) -> bool {
     pod.has_started() == Some(false)
         && matches!(&pod.container, Container::Waiting { reason, .. } if reason.contains("ImagePull"))

@@ -9,6 +9,7 @@
 //! | `brokers` | health, membership and partitions | the brokers |
 //! | `admission` | the spec in force | |
 //! | `pod_check` | whether a changed pod can start; if not, the running spec stays | the API server |
+//! | `version_check` | whether the image of a new cluster can form one | the broker of a Job |
 //! | `desired` | the desired objects | |
 //! | `monitor`, `objects`, `restore`, `volumes` | the live state | the API server, the kubelets |
 //! | `node` | whether the node of a single broker has failed | the API server, if the broker is down |
@@ -23,7 +24,7 @@ mod brokers;
 pub(crate) mod canary;
 mod certificate;
 pub(crate) mod conditions;
-mod default_image;
+pub(super) mod default_image;
 mod dependents;
 mod desired;
 mod external;
@@ -45,6 +46,7 @@ mod revision;
 mod rollback;
 mod stored;
 mod trimmer;
+mod version_check;
 pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
@@ -169,6 +171,9 @@ async fn observe_in_stages(
     let brokers = with_faults(observer, &stored, brokers, now).await;
     let (brokers, mut operations) = observe_operations(observer, &stored, &desired, brokers);
     operations.rebuild = rebuild;
+    operations
+        .missing_restore_pod
+        .clone_from(&restoring.missing_pod);
     Box::pin(node::observe(
         observer,
         &stored,

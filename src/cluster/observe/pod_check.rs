@@ -14,6 +14,7 @@ use super::objects::Separate;
 use super::pod_check_job::job;
 use super::revision::Optional;
 use super::stored::Stored;
+use super::version_check;
 use crate::api::common::reference;
 use crate::cluster::render;
 use crate::k8s::dry_run;
@@ -72,6 +73,11 @@ pub(super) async fn observe(
         live: cached_object(&observer.caches, key, Object::ImageCheckJob),
         ..Checked::default()
     };
+    if history.accepted.is_none() {
+        (checked.outcome.version, checked.desired) =
+            version_check::observe(observer, stored, chosen, input, checked.live.as_ref(), now)
+                .await;
+    }
     let is_due = chosen.admission == Admission::Accepted && !history.was_halted(&chosen.template);
     let accepted = history.accepted.as_ref();
     let Some(accepted) = accepted.filter(|accepted| is_due && accepted.spec.replicas == 1) else {

@@ -54,6 +54,8 @@ pub(super) struct Stored<'a> {
     pub(super) moves: Vec<fsm::Move>,
     /// No pod has used the volume of broker 0 before its current one.
     pub(super) is_first_pod: bool,
+    /// Brokers may have served from these volumes.
+    pub(super) has_history: bool,
     /// The requested storage class is the one that the volumes have.
     pub(super) keeps_storage_class: bool,
     pub(super) rebuild: Stage,
@@ -149,6 +151,7 @@ pub(super) async fn read_stored<'a>(
         kept_size,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod,
+        has_history: history.proven.is_some() || has_history(&observer.caches, cluster),
         unsupported,
         history,
         live_material: certificate::in_use(own, map.as_ref()),
@@ -253,6 +256,16 @@ fn own_claims(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<Arc<PersistentVolu
         .select_by_metadata(cluster.namespace, |claim| {
             has_label(claim, names::CLUSTER_UID, cluster.uid)
         })
+}
+
+/// `kubectl replace` drops the annotations, so the pods count too.
+fn has_history(caches: &Caches, cluster: &RivvenCluster) -> bool {
+    let marks = [names::FORMED, names::ADOPT_VOLUMES];
+    let first = broker_pod(caches, ObjectKey::of(cluster), 0);
+    marks
+        .iter()
+        .any(|it| cluster.annotations().contains_key(*it))
+        || first.is_some_and(|it| pod::facts(&it).ready || pod::has_been_ready(&it))
 }
 
 fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {

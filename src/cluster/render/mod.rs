@@ -13,4 +13,5 @@ pub use input::{Input, Material};
 pub(crate) use objects::cluster_with;
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
 pub(crate) use pod::broker;
+pub(crate) use pod::run_without_clients;
 pub use pod::{NOTES, template};

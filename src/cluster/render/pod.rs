@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, EnvVar, PodAntiAffinity, PodSpec, Probe, TCPSocketAction,
-    TopologySpreadConstraint, VolumeMount,
+    Affinity, Container, EmptyDirVolumeSource, EnvVar, PodAntiAffinity, PodSpec, Probe,
+    TCPSocketAction, TopologySpreadConstraint, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -83,6 +83,27 @@ pub(crate) fn broker(generation: Generation, input: &Input<'_>) -> Template {
         skip_replay(&mut pod);
     }
     pod
+}
+
+/// Makes the pod of a Job run an empty standalone broker, of which only the HTTP API is reachable.
+pub(crate) fn run_without_clients(pod: &mut Template, input: &Input<'_>) {
+    // Nobody needs the admin API, so any token will do that outsiders do not know.
+    let token = container::env_from_field("RIVVEN_CLUSTER_AUTH_TOKEN", "metadata.uid");
+    (pod.main.args, pod.main.env) = (None, Some(vec![token]));
+    pod.add_env("RIVVEN_MODE", "standalone");
+    pod.add_env("RIVVEN_DATA_DIR", DATA_DIR);
+    pod.add_env("RIVVEN_BIND", &format!("127.0.0.1:{}", names::CLIENT_PORT));
+    pod.add_env(
+        "RIVVEN_API_BIND",
+        &format!("{}:{}", input.any_address(), names::API_PORT),
+    );
+    let data = Volume {
+        name: "data".into(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Default::default()
+    };
+    push(&mut pod.spec.volumes, data);
+    push(&mut pod.main.volume_mounts, volume::mount("data", DATA_DIR));
 }
 
 fn pod_metadata(input: &Input<'_>) -> ObjectMeta {

@@ -52,6 +52,9 @@ async fn the_network_opens_only_with_the_logins_and_a_rollback_keeps_the_narrowe
     );
     assert_message(&status(&world), "the network is not widened");
 
+    world.apply(user("early", &json!({})));
+    world.pass(10).await;
+    assert_message(&world.status(USERS, "early"), "window");
     change(&world, &json!({ "maintenanceWindows": null }));
     miss_deadline(&world).await;
     assert_phase(&status(&world), "Ready", "RolloutHalted");

@@ -128,7 +128,7 @@ impl Caller<'_> {
 
 /// Clients decide by the words in capitals whether to retry.
 fn message(user: &str, need: Need) -> String {
-    const ACLS: &str = "grant it in spec.acls of the RivvenTopic, or with a role";
+    const ACLS: &str = "grant it in spec.acls of the RivvenTopic, or with a role; if it is there, check that the RivvenTopic is Ready";
     match need {
         Need::Topic(Right::Create, topic) => format!(
             "TOPIC_AUTHORIZATION_FAILED: user {user} may not Create topic {}: create it with a RivvenTopic, or grant the right with a role",

@@ -7,6 +7,7 @@ use crate::cluster::plan::storage;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
+use crate::guard::joined;
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 
@@ -77,7 +78,7 @@ pub fn of_spec_in_force(decision: Decision<Step>, observed: &Observation) -> Dec
 }
 
 pub fn spec_accepted(decision: Decision<Step>, refusals: &[Cause]) -> Decision<Step> {
-    let Some(first) = refusals.first() else {
+    let Some(all) = joined(refusals) else {
         return decision.with_condition(
             ConditionType::SpecAccepted,
             true,
@@ -90,16 +91,7 @@ pub fn spec_accepted(decision: Decision<Step>, refusals: &[Cause]) -> Decision<S
     } else {
         decision
     };
-    let messages: Vec<&str> = refusals
-        .iter()
-        .map(|refusal| refusal.message.as_str())
-        .collect();
-    decision.with_condition(
-        ConditionType::SpecAccepted,
-        false,
-        first.reason,
-        messages.join("; "),
-    )
+    decision.with_condition(ConditionType::SpecAccepted, false, all.reason, all.message)
 }
 
 /// Whether the spec was refused for an unwatched cause: a Secret, quota, service account or Job timeout.
@@ -122,7 +114,7 @@ const fn is_about_certificate(refusal: &Cause) -> bool {
 
 /// Makes a refused spec the status reason of a Ready cluster, so that `kubectl get` shows it.
 fn with_refusal_as_reason(mut decision: Decision<Step>, refusals: &[Cause]) -> Decision<Step> {
-    if let (Some(refusal), Phase::Ready) = (refusals.first(), decision.phase) {
+    if let (Some(refusal), Phase::Ready) = (joined(refusals), decision.phase) {
         decision.reason = refusal.reason;
         if matches!(
             refusal.reason,

@@ -8,7 +8,7 @@ use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
 use crate::reason::{Cause, Reason};
 use crate::retention::{Enforcement, report_holds, report_kept};
-use crate::warning::Warning;
+use crate::warning::{Warning, mention};
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
@@ -27,8 +27,8 @@ pub struct Findings {
     /// The proxy has confirmed a policy in audit mode.
     pub is_audited: bool,
     pub access_problems: Vec<String>,
-    /// The image's tag, if it is no version number.
-    pub unknown_version: Option<String>,
+    /// The fields that make the spec one of a released broker, unless it names a build of its own.
+    pub single_broker_edit: Option<String>,
     pub size_without_unit: Option<String>,
     pub connection_limit: Option<String>,
     /// The settings of the accepted spec that this installation does not allow.
@@ -86,6 +86,30 @@ fn report_spec(
     )
 }
 
+/// Names the claims that no scale-in has emptied, such as those that `kubectl scale` leaves.
+fn mention_unused_claims(
+    decision: &mut Decision<Step>,
+    (namespace, _): (&str, &str),
+    observed: &Observation,
+) {
+    let surplus = observed
+        .brokers
+        .iter()
+        .filter(|it| it.ordinal >= observed.replicas && it.pod.is_none());
+    let claims = surplus.filter_map(|it| it.claim.as_ref());
+    let unused = claims.filter(|it| it.ours && !it.deleting && it.empty_since.is_none());
+    let names = unused
+        .map(|it| it.name.as_str())
+        .collect::<Vec<_>>()
+        .join(" ");
+    if !names.is_empty() {
+        let finding = format!(
+            "volume claims are left that no broker uses; to delete them: kubectl delete pvc -n {namespace} {names}"
+        );
+        mention(decision, &finding);
+    }
+}
+
 impl Findings {
     pub(super) fn report(
         &self,
@@ -119,16 +143,22 @@ impl Findings {
         decision = self.report_protection(decision);
         decision = report_cluster(decision, self.is_audited, &self.access_problems);
         // A released broker that is told to form a cluster crashes with a message about something else.
-        // Under a tag such as `latest`, admission cannot know that it is one.
-        if let (Some(version), Reason::CrashLoop) = (&self.unknown_version, decision.reason)
-            && observed.replicas > 1
+        let fails = [
+            Reason::CrashLoop,
+            Reason::BrokerExited,
+            Reason::ImagePullFailed,
+        ];
+        if let Some(edit) = &self.single_broker_edit
+            && fails.contains(&decision.reason)
+            && observed.capabilities.clustering
             && !observed.formed
         {
             decision.message = format!(
-                "no released Rivven can form a cluster, so if {version} is one, create the cluster again with replicas: 1; {}",
+                "no released Rivven can form a cluster; to run the released broker, set {edit}; {}",
                 decision.message
             );
         }
+        mention_unused_claims(&mut decision, key, observed);
         decision = Warning::SIZE_WITHOUT_UNIT
             .report_prominently(decision, self.size_without_unit.as_deref());
         decision =

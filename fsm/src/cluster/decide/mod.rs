@@ -114,6 +114,11 @@ impl<'a> Input<'a> {
         let decision = deadline.into_iter().fold(decision, Decision::look_again_in);
         let decision = outages::report(decision, observed, canary);
         let decision = outages::report_node(decision, observed, &operations.rebuild);
+        let decision = outages::report_restore_pod(
+            decision,
+            observed,
+            operations.missing_restore_pod.as_ref(),
+        );
         let mut decision = sidecars::report(decision, observed, operations, now);
         decision.steps = [
             canary::steps(observed, canary, &decision.steps),

@@ -9,6 +9,7 @@ use crate::cluster::plan::lost_node;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
+use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
@@ -69,6 +70,23 @@ pub fn report_node(
         return decision;
     }
     degraded(decision, observed, lost_node::describe(node))
+}
+
+/// Reports why the Job of a restore or rebuild has no pod. No watch reports that.
+pub fn report_restore_pod(
+    decision: Decision<Step>,
+    observed: &Observation,
+    missing: Option<&MissingPod>,
+) -> Decision<Step> {
+    match missing {
+        None => decision,
+        Some(MissingPod::Refused { why }) => {
+            let message = format!("the pod that restores the volume cannot be created: {why}");
+            let decision = decision.look_again_in(retry::PREREQUISITE);
+            degraded(decision, observed, Cause::new(Reason::PodRefused, message))
+        }
+        Some(_) => decision.look_again_in(retry::PREREQUISITE),
+    }
 }
 
 fn records_gone(canary: &Canary, cluster: &str) -> Option<Cause> {

@@ -14,7 +14,9 @@ use crate::cluster::facts::{Admission, Broker, Observation};
 use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
+use crate::cluster::version_check;
 use crate::decision::{Blocked, ConditionType, Decision};
+use crate::guard::joined;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
@@ -173,13 +175,14 @@ fn awaited_address(broker: &Broker) -> Option<Blocked> {
     })
 }
 
-/// The decision for a cluster that has never had a valid spec. Nothing is created.
+/// The decision for a cluster that has never had a valid spec. None of its brokers' objects is created.
 fn without_spec(observed: &Observation, refusals: &[Cause]) -> Decision<Step> {
-    let first = refusals
-        .first()
-        .cloned()
-        .unwrap_or_else(|| Cause::new(Reason::InvalidSpec, ""));
-    let decision = decision_for_phase(observed, Phase::waiting(observed.recorded), first);
+    let all = joined(refusals).unwrap_or_else(|| Cause::new(Reason::InvalidSpec, ""));
+    let mut decision = decision_for_phase(observed, Phase::waiting(observed.recorded), all)
+        .with_steps(version_check::step(observed));
+    if refusals.iter().any(|it| it.reason == Reason::CheckingImage) {
+        decision = decision.look_again_in(retry::BROKERS);
+    }
     conditions::spec_accepted(decision, refusals)
 }
 

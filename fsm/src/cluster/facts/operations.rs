@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::rebuild::Rebuild;
 use crate::certificate::Validity;
-use crate::facts::pod::Pod;
+use crate::facts::pod::{MissingPod, Pod};
 
 /// The state of operations such as a stop, a rebuild or a pod resize. By default none is active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub struct Operations {
     pub is_access_pending: bool,
     /// Logins were turned off, and nobody has confirmed that with this command.
     pub logins_ended: Option<String>,
+    /// Set while the Job that restores the volume has no pod.
+    pub missing_restore_pod: Option<MissingPod>,
 }
 
 /// The sidecar that keeps the write-ahead log empty.

@@ -67,7 +67,7 @@ fn name(step: &Step) -> Option<String> {
     }
 }
 
-fn write(object: Object, presence: &Presence) -> Option<Step> {
+pub(crate) fn write(object: Object, presence: &Presence) -> Option<Step> {
     match presence {
         Presence::Missing | Presence::Drifted => Some(Step::Apply(object)),
         Presence::Surplus { uid } => Some(Step::DeleteObject {

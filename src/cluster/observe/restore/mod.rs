@@ -20,7 +20,9 @@ use crate::api::backup::RestoreFrom;
 use crate::cluster::render;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::explain::why_no_pod_of_job;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
+use crate::k8s::ownership::uid_of;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
@@ -33,6 +35,7 @@ pub(super) struct Restoring {
     pub(super) volume: Option<Value>,
     /// What a completed restore or rebuild could not bring back.
     pub(super) lost: Option<String>,
+    pub(super) missing_pod: Option<fsm::MissingPod>,
 }
 
 /// Observes the restore while no StatefulSet exists, and compares its Job.
@@ -114,7 +117,31 @@ pub(super) async fn observe_restore_job(
         }
         _ => (restore, None),
     };
+    let mut missing_pod = None;
+    if let (
+        fsm::Restore::Writing {
+            done: None,
+            failed: None,
+            running: None,
+        },
+        Some(live),
+    ) = (&restore, &live)
+    {
+        let why = why_no_pod_of_job(
+            &observer.reader,
+            &observer.memory,
+            key.namespace,
+            &uid_of(live),
+        )
+        .await;
+        missing_pod = Some(
+            why.map_or(fsm::MissingPod::Expected, |why| fsm::MissingPod::Refused {
+                why,
+            }),
+        );
+    }
     let restoring = Restoring {
+        missing_pod,
         restore: Some(restore),
         volume,
         lost: result.and_then(|result| result.describe_missing(&recorded_rebuild(stored.cluster))),

@@ -194,7 +194,7 @@ async fn a_running_cluster_moves_to_logins_with_its_worker_and_backup() -> Resul
         kubectl rivven restore quickstart --topics orders-events --rename orders-events=again
         kubectl rivven rehearse shop";
     let restored = place.shell(restore).await?;
-    ensure!(restored.contains("1 records were written"), "{restored}");
+    ensure!(restored.contains("1 record was written"), "{restored}");
     let listed = place.shell("! kubectl rivven refusals shop").await?;
     ensure!(
         listed.lines().skip(1).all(|it| it.contains("(no login)")),

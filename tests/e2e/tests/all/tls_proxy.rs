@@ -110,7 +110,7 @@ async fn mutual_tls_is_turned_on_renewed_and_turned_off() -> Result<()> {
         kubectl rivven restore quickstart --rename orders=again",
         )
         .await?;
-    ensure!(restored.contains("1 records were written"), "{restored}");
+    ensure!(restored.contains("1 record was written"), "{restored}");
 
     place.ready_topic("load", 1).await?;
     let load = Load::speaking(Some(tls), &place, "x", 1, "load", 1).await?;

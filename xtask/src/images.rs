@@ -18,9 +18,9 @@ pub(crate) fn broker() -> String {
     format!("ghcr.io/hupe1980/rivvend:{}", tools::BROKER)
 }
 
-/// The released broker's image under another name, for tests that change a cluster's image.
-pub(crate) fn mirrored_broker() -> String {
-    format!("localhost/rivvend:{}", tools::BROKER)
+/// The released broker's image under other names, for tests that change a cluster's image or use `latest`.
+pub(crate) fn mirrored_broker() -> [String; 2] {
+    [tools::BROKER, "latest"].map(|tag| format!("localhost/rivvend:{tag}"))
 }
 
 /// The test broker's image, built from this checkout. The tag is the version that the broker reports.

@@ -175,9 +175,11 @@ pub(crate) fn helm() -> Result<PathBuf> {
 /// Python with an S3 server for the tests of backups, readers of Avro and Parquet files, and mypy.
 pub(crate) fn python() -> Result<PathBuf> {
     // `moto[server]` would bring what the other clouds' services need, which takes minutes.
-    const PACKAGES: [&str; 6] = [
+    const PACKAGES: [&str; 8] = [
         "mypy==1.18.2",
         "duckdb==2.0.1",
+        "pyarrow==27.0.0",
+        "polars==2.2.0",
         "moto[s3]==5.1.22",
         "flask==3.1.3",
         "flask-cors==6.0.5",

@@ -64,6 +64,12 @@ pub async fn run(args: &RefusalsArgs, target: &Target) -> Result<ExitCode, Error
         }
         None => table(&refusals),
     })?;
+    let is_anonymous = |it: &Refusal| it.user.is_none() && it.mode == Mode::Audit;
+    if args.since.is_none() && args.output.is_none() && refusals.iter().any(is_anonymous) {
+        text::print(
+            "Workers and backups have (no login) until they restart: check with --since 5m.\n",
+        )?;
+    }
     Ok(u8::from(!refusals.is_empty()).into())
 }
 

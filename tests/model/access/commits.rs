@@ -23,7 +23,7 @@ fn network(world: &World) -> (Value, bool) {
 }
 
 /// Gives a broker with `logLevel: debug` this behaviour. The checks of its pod pass.
-pub fn with_debug_log(world: &World, behaviour: Behaviour) {
+fn with_debug_log(world: &World, behaviour: Behaviour) {
     world.behave(move |pod| {
         let is_changed = pod["spec"]["containers"][0]["env"]
             .to_string()

@@ -1,6 +1,5 @@
 //! Logins and access rules of the released broker, which its proxy checks.
 
-mod campaign;
 mod clients;
 mod commits;
 mod rules;

@@ -8,6 +8,7 @@
 
 pub mod bounds;
 pub mod certificates;
+pub mod commits;
 pub mod process;
 pub mod proxy;
 pub mod seed;

@@ -121,7 +121,9 @@ pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Resu
         return Ok(Tally::default());
     }
     CLUSTER.up_with_test_broker()?;
-    CLUSTER.load(&images::mirrored_broker(), &[(&tools::broker()?, "/app")])?;
+    for image in images::mirrored_broker() {
+        CLUSTER.load(&image, &[(&tools::broker()?, "/app")])?;
+    }
     if names.iter().any(|name| is_of(&WITH_WORKERS, name)) {
         CLUSTER.load_released_worker()?;
         tools::for_pipelines()?;

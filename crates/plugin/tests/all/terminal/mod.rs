@@ -53,6 +53,8 @@ pub struct Terminal {
     logs: Logs,
     /// The path prefixes that this user may not read.
     forbidden: Arc<Mutex<Vec<String>>>,
+    /// The server ends when this is dropped.
+    running: tokio::sync::oneshot::Sender<()>,
 }
 
 type Logs = Arc<Mutex<BTreeMap<String, String>>>;
@@ -138,6 +140,7 @@ impl Terminal {
         let (logged, closed) = (logs.clone(), forbidden.clone());
         let forwarded = Arc::<OnceLock<SocketAddr>>::default();
         let target = forwarded.clone();
+        let (running, mut dropped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -148,7 +151,10 @@ impl Terminal {
                 tell.send(listener.local_addr().unwrap()).unwrap();
                 let client = sim.client(USER);
                 loop {
-                    let (stream, _) = listener.accept().await.unwrap();
+                    let (stream, _) = tokio::select! {
+                        accepted = listener.accept() => accepted.unwrap(),
+                        _ = &mut dropped => return,
+                    };
                     let (client, logged, closed) = (client.clone(), logged.clone(), closed.clone());
                     let target = target.clone();
                     let answer = service_fn(move |request: http::Request<Incoming>| {
@@ -206,6 +212,7 @@ impl Terminal {
             forwarded,
             logs,
             forbidden,
+            running,
         }
     }
 

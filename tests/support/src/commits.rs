@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde_json::{Value, json};
 
 /// A broker with this variable passes the checks of its pod, and then cannot start.
-pub const FATAL_VARIABLE: &str = "RIVVEN_RAFT_HEARTBEAT_MS";
+pub const FATAL_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
 /// Where a client is, and the least that it needs: 0 for nothing, 1 for a login, 2 for a right.
 pub type Openings = BTreeSet<(&'static str, u64)>;
@@ -91,7 +91,7 @@ impl Files {
             _ => spec["externalAccess"] = json!({ "type": "NodePort" }),
         }
         if self.has("broken") {
-            spec["env"] = json!([{ "name": FATAL_VARIABLE, "value": "999999" }]);
+            spec["env"] = json!([{ "name": FATAL_VARIABLE, "value": "0" }]);
         }
         if !is_window_open {
             spec["maintenanceWindows"] =

@@ -127,7 +127,7 @@ async fn commit(
         &text(&patches[0]["metadata"]["annotations"][LAST_APPLIED]),
     );
     let (plan, pod) = (terminal.run("plan -f x.yaml"), serving(world));
-    assert!(plan.code < 2, "{plan:?}");
+    assert!(plan.code < 2 && !plan.out.contains("Refused"), "{plan:?}");
     let (open, then) = (
         granted | &observed_openings(world),
         status(world)["message"].take(),

@@ -8,6 +8,30 @@ use rivven_fsm::Reason;
 
 use crate::reference::{NOTE, with_links};
 
+/// The reasons that a person is most likely to meet and to act on, the most urgent first.
+const COMMON: [Reason; 20] = [
+    Reason::VolumeClaimDeleted,
+    Reason::WritesRefused,
+    Reason::RecordsGone,
+    Reason::VolumeLost,
+    Reason::NodeUnreachable,
+    Reason::OutOfMemory,
+    Reason::CrashLoop,
+    Reason::ImagePullFailed,
+    Reason::Unschedulable,
+    Reason::VolumeNotBound,
+    Reason::VolumesFilling,
+    Reason::BackupFailed,
+    Reason::ConnectorFailing,
+    Reason::RecordsLost,
+    Reason::RolloutHalted,
+    Reason::InvalidSpec,
+    Reason::BrokerCannotCluster,
+    Reason::PrerequisiteMissing,
+    Reason::StaleVolume,
+    Reason::TopicExists,
+];
+
 /// Each subject with its reasons. Every reason must be listed exactly once.
 const SUBJECTS: &[(&str, &str)] = &[
     (
@@ -93,8 +117,13 @@ const SUBJECTS: &[(&str, &str)] = &[
 /// Every reason with its meaning and remedy.
 pub fn page() -> Result<String, Box<dyn Error>> {
     let mut text = format!(
-        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../gitops.md) report a failure.\n"
+        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../run/gitops.md) report a failure.\n"
     );
+    text.push_str("\n## Twenty to know\n\nThese are the most likely to need you, the most urgent first. The sections below have all reasons by subject, and [What can be lost](../understand/losses.md) tells those about lost records apart.\n\n| Reason | Meaning | What to do |\n|---|---|---|\n");
+    for reason in COMMON {
+        let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
+        writeln!(text, "| `{reason}` | {meaning} | {remedy} |")?;
+    }
     let mut unlisted: BTreeMap<_, _> = Reason::ALL
         .iter()
         .map(|reason| (reason.as_str(), reason))

@@ -129,7 +129,7 @@ pub fn metrics() -> String {
     )
 }
 
-/// Turns each mention of a page, such as `docs/clusters.md#retention`, into a link.
+/// Turns each mention of a page, such as `docs/run/topics.md#retention`, into a link.
 pub fn with_links(text: &str) -> String {
     let link = |word: &str| {
         let page = word.trim_end_matches(['.', ',', ';']);

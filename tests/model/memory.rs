@@ -317,7 +317,7 @@ async fn brokers_whose_token_is_lost_keep_running_until_a_user_deletes_their_pod
 }
 
 /// The page that documents how to restore a cluster.
-const PAGE: &str = include_str!("../../docs/backup.md");
+const PAGE: &str = include_str!("../../docs/protect/restore.md");
 
 /// The resources that the operator creates, which a backup of the whole namespace includes.
 const MADE: [&str; 6] = [
@@ -377,7 +377,7 @@ async fn restore<B: Served>(world: &mut World<B>, kinds: &[&str]) {
     }
 }
 
-/// Runs the commands in a section of `docs/backup.md`.
+/// Runs the commands in a section of `docs/protect/restore.md`.
 fn follow<B: Served>(world: &World<B>, section: &str) {
     let mut sections = PAGE
         .split("\n#")

@@ -12,6 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::documents::manifests;
+
 /// Returns the YAML documents of every sample, each with its file name.
 fn samples() -> Vec<(String, Value)> {
     let mut all = Vec::new();
@@ -34,52 +36,6 @@ fn samples() -> Vec<(String, Value)> {
         }
     }
     all.sort_by(|a, b| a.0.cmp(&b.0));
-    all
-}
-
-/// Returns the custom resources in the docs. A spec without a kind counts as a RivvenCluster.
-fn shown() -> Vec<(String, Value)> {
-    let mut all = Vec::new();
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    for entry in std::fs::read_dir(docs).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            continue;
-        }
-        let page = path.file_name().unwrap().to_str().unwrap().to_owned();
-        let text = std::fs::read_to_string(&path).unwrap();
-        let mut lines = text.lines();
-        while let Some(line) = lines.next() {
-            let Some((margin, _)) = line.split_once("```yaml") else {
-                continue;
-            };
-            let block = lines
-                .by_ref()
-                .take_while(|line| !line.trim().starts_with("```"));
-            let block: Vec<&str> = block
-                .map(|line| line.strip_prefix(margin).unwrap_or(line))
-                .collect();
-            let Ok(documents) = serde_saphyr::from_multiple::<Value>(&block.join("\n")) else {
-                continue;
-            };
-            for mut document in documents {
-                // The specs in gitops.md belong to other tools.
-                let is_part = document["kind"].is_null() && document["spec"].is_object();
-                if is_part && page != "gitops.md" {
-                    document["kind"] = "RivvenCluster".into();
-                }
-                let is_ours = document["kind"]
-                    .as_str()
-                    .is_some_and(|kind| kind.starts_with("Rivven"));
-                if is_ours {
-                    if document["metadata"].is_null() {
-                        document["metadata"] = serde_json::json!({});
-                    }
-                    all.push((page.clone(), document));
-                }
-            }
-        }
-    }
     all
 }
 
@@ -249,9 +205,11 @@ fn the_autoscaled_sample_leaves_the_worker_count_to_the_autoscaler() {
 
 #[test]
 fn documented_examples_parse_without_losing_fields() {
-    let shown = shown();
+    let mut shown = manifests::below(Path::new("docs"));
+    shown.retain(|(_, object)| object["apiVersion"] == "rivven.io/v1alpha1");
     let mut kinds = std::collections::BTreeSet::new();
     for (page, object) in &shown {
+        let page = page.display();
         let whole =
             through_the_type(object).unwrap_or_else(|why| panic!("{page}: {why}\n{object:#}"));
         let lost = lost(&object["spec"], &whole["spec"], "spec");
@@ -259,5 +217,5 @@ fn documented_examples_parse_without_losing_fields() {
         kinds.insert(object["kind"].to_string());
     }
     println!("shown by documents: {} objects of {kinds:?}", shown.len());
-    assert!(kinds.len() >= 3, "{kinds:?}");
+    assert_eq!(kinds.len(), rivven_fsm::Kind::ALL.len(), "{kinds:?}");
 }

@@ -15,10 +15,10 @@ const LISTS: &[(&str, &str, &str, &[Kind])] = &[
     ("charts/rivven-operator/templates/roles.yaml", "\"edit\"", "\n", &[Cluster]),
     ("charts/rivven/README.md", "this chart contains only", ".", &[Backup, Restore]),
     ("deploy/argocd/argocd-cm.yaml", "\ndata:", "\n\n", &[]),
-    ("docs/backup.md", "that your specs name, then", ".", &[Restore]),
+    ("docs/protect/restore.md", "that your specs name, then", ".", &[Restore]),
     ("docs/dev/state.md", "`rivven.io/finalizer` to", ".", &[Backup, Restore]),
-    ("docs/gitops.md", "Deployment tools judge", ".", &[]),
-    ("docs/install.md", "\nkubectl delete ", "\n", &[]),
+    ("docs/run/gitops.md", "Deployment tools judge", ".", &[]),
+    ("docs/start/install.md", "\nkubectl delete ", "\n", &[]),
 ];
 
 #[test]

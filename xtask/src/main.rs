@@ -104,7 +104,7 @@ enum Task {
     },
     /// Measures how fast a CDC source copies and streams, beside bare connections to the broker.
     Benchmark,
-    /// Measures requests, time and scale, and writes them to `docs/performance.md`.
+    /// Measures requests, time and scale, and writes them to `docs/reference/performance.md`.
     Measure {
         /// Parts (`requests`, `time`, `scale`) and options. `-- --help` lists them.
         #[arg(allow_hyphen_values = true)]

@@ -9,7 +9,7 @@ use crate::paths;
 use crate::shell::program;
 
 const README: &str = "README.md";
-const TUTORIAL: &str = "docs/tutorial.md";
+const TUTORIAL: &str = "docs/start/tutorial.md";
 
 /// A section of a documentation page, and the output expected from its commands.
 pub(crate) struct Section {

@@ -252,7 +252,7 @@ pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
     nothing_hangs()
 }
 
-/// Runs the measurements of `docs/performance.md` with the release build, on a new Kubernetes.
+/// Runs the measurements of `docs/reference/performance.md` with the release build, on a new Kubernetes.
 pub(crate) fn measure(args: &[String]) -> Result<()> {
     checkout::build(&[&["measure", "volumes"], &images::BESIDE_OPERATOR[..]].concat())?;
     renew()?;
@@ -271,10 +271,10 @@ pub(crate) fn measure(args: &[String]) -> Result<()> {
     measured.and(CLUSTER.down())
 }
 
-/// Returns the file that `measure` writes: `docs/performance.md`, or a copy if any option is given,
+/// Returns the file that `measure` writes: `docs/reference/performance.md`, or a copy if any option is given,
 /// because the published text describes the default sizes.
 fn page_for(args: &[String]) -> Result<PathBuf> {
-    let published = paths::root().join("docs/performance.md");
+    let published = paths::root().join("docs/reference/performance.md");
     if !args.iter().any(|arg| arg.starts_with('-')) {
         return Ok(published);
     }

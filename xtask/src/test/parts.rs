@@ -295,11 +295,11 @@ fn chart() -> Result<Tally> {
     Ok(ONE + ONE)
 }
 
-/// Runs the values and commands of `docs/monitoring.md` verbatim. They test every alert and the
+/// Runs the values and commands of `docs/run/monitoring.md` verbatim. They test every alert and the
 /// query of every panel.
 fn monitoring() -> Result<Tally> {
     let (root, prometheus, helm) = (paths::root(), tools::prometheus()?, tools::helm()?);
-    let manual = fs::read_to_string(root.join("docs/monitoring.md"))?;
+    let manual = fs::read_to_string(root.join("docs/run/monitoring.md"))?;
     let blocks = |language: &str| -> Vec<&str> {
         let begin = format!("```{language}\n");
         manual
@@ -329,7 +329,7 @@ fn monitoring() -> Result<Tally> {
         "dashboard",
     ] {
         if !rendered.contains(kind) {
-            bail!("the values of docs/monitoring.md make no {kind}");
+            bail!("the values of docs/run/monitoring.md make no {kind}");
         }
     }
     let path = format!("{}:{}", prometheus.display(), std::env::var("PATH")?);

@@ -1,4 +1,4 @@
-//! `docs/rivven-backup.md`, done as it is written, but for the places.
+//! `docs/reference/rivven-backup.md`, done as it is written, but for the places.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::broker::Released;
 use crate::bucket::Bucket;
 use crate::made::{groups, records};
 
-const MANUAL: &str = include_str!("../../../../docs/rivven-backup.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/rivven-backup.md");
 
 /// What stands in the manual in this language, block by block.
 fn blocks(language: &str) -> Vec<String> {

@@ -5,7 +5,7 @@ use crate::support::{CLUSTERS, World};
 use crate::terminal::{Terminal, operator};
 use serde_json::json;
 
-const MANUAL: &str = include_str!("../../../../docs/kubectl-rivven.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/kubectl-rivven.md");
 
 #[tokio::test(start_paused = true)]
 async fn the_commands_of_the_manual_work_verbatim() {
@@ -60,6 +60,7 @@ async fn the_commands_of_the_manual_work_verbatim() {
         complete("st")
     );
     assert_eq!(complete("status o"), "orders\n:4\n");
+    assert_eq!(complete("confirm c"), "cluster/orders\n:4\n");
     assert_eq!(complete("status -o j"), "json\n:4\n");
     assert_eq!(complete("-n d"), "default\n:4\n");
     assert_eq!(complete("plan -f ''"), ":0\n");

@@ -12,7 +12,7 @@ use rivven_operator::api::{Phase, RivvenTopic, RivvenUser};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-const PAGE: &str = "docs/logins.md";
+const PAGE: &str = "docs/run/logins.md";
 const TOPIC: &str = "orders-events";
 
 async fn password(place: &Place, user: &str) -> Result<String> {
@@ -67,7 +67,7 @@ fn documented_topic() -> Result<Value> {
 #[tokio::test]
 async fn the_documented_rules_are_enforced_and_change_on_open_connections() -> Result<()> {
     let place = Place::new("access").await?;
-    let [create, _] = blocks(PAGE, "Create a cluster with logins")?;
+    let [_, create] = blocks(PAGE, "Create a cluster with logins")?;
     place.shell(&create).await?;
     place
         .patch::<RivvenTopic>(TOPIC, json!({ "spec": documented_topic()? }))

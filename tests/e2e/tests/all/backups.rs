@@ -47,7 +47,7 @@ async fn run(place: &Place, name: &str, template: &JobTemplateSpec) -> Result<St
 
 /// Runs the commands of the plugin's manual, with this test's backup name.
 async fn run_documented_commands(place: &Place) -> Result<()> {
-    let [block] = blocks("docs/kubectl-rivven.md", "Backups")?;
+    let [block] = blocks("docs/reference/kubectl-rivven.md", "Backups")?;
     let mut last = String::new();
     for line in block.lines() {
         let mut words = line.split(' ').skip(2).collect::<Vec<_>>();
@@ -135,7 +135,7 @@ async fn the_archive_is_kept_after_its_backup_object_is_deleted() -> Result<()> 
 /// timestamp, header and group offset is restored.
 async fn begins_with_it(place: &Place) -> Result<()> {
     let [delete, manifest, ready, topics, confirm] =
-        &blocks("docs/backup.md", "Recover from a disaster")?;
+        &blocks("docs/protect/restore.md", "Recover from a disaster")?;
     place.shell(delete).await?;
     let mut spec = serde_saphyr::from_str::<Value>(manifest)?["spec"].take();
     spec["restoreFrom"]["source"] = json!({ "url": "file:///quickstart", "claimName": "backups" });

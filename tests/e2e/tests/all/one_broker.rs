@@ -70,7 +70,7 @@ async fn lost_records_are_restored_and_newer_records_are_kept() -> Result<()> {
         "the canary is not saved"
     );
 
-    let [_, lose, _, _] = blocks("docs/backup.md", "Rebuild a lost volume")?;
+    let [lose, _] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
     place.shell(&lose.replace("orders", "x")).await?;
     let message = reported(&place, "RecordsGone").await?;
     ensure!(place.topics("rivven-x-0").await?.is_empty());

@@ -1,4 +1,4 @@
-//! The measurements for `docs/performance.md`. Each measurement prints its results and writes them to
+//! The measurements for `docs/reference/performance.md`. Each measurement prints its results and writes them to
 //! its section of that file.
 
 mod bare;

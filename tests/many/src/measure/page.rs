@@ -1,4 +1,4 @@
-//! Formats results as Markdown, and writes them to `docs/performance.md` or a copy of it.
+//! Formats results as Markdown, and writes them to `docs/reference/performance.md` or a copy of it.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `docs/backup-stores.md` as it is written, and the variations that it names.
+//! `docs/protect/stores.md` as it is written, and the variations that it names.
 
 use chrono::Utc;
 use rivven_backup::point::Groups;
@@ -22,7 +22,8 @@ fn every_destination_of_the_page_works() {
         let headings: Vec<_> = headings
             .filter(|heading| !block(heading, "yaml").is_empty())
             .collect();
-        assert_eq!(headings.len(), PAGE.matches("```yaml").count());
+        // The page begins with a whole manifest.
+        assert_eq!(headings.len() + 1, PAGE.matches("```yaml").count());
         for heading in headings {
             println!("{heading}");
             Pod::new(heading).await.run_commands(&broker).await;

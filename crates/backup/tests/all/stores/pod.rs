@@ -1,4 +1,4 @@
-//! The environment that a backup gets when a user follows a section of `docs/backup-stores.md`.
+//! The environment that a backup gets when a user follows a section of `docs/protect/stores.md`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ use crate::bucket::{KEY, SECRET};
 use crate::cli::shell;
 use crate::made::records;
 
-pub const PAGE: &str = include_str!("../../../../../docs/backup-stores.md");
+pub const PAGE: &str = include_str!("../../../../../docs/protect/stores.md");
 pub const COMPATIBLE: &str = "MinIO and other S3-compatible stores";
 pub const AWS: &str = "AWS access key";
 pub const IRSA: &str = "IRSA and EKS Pod Identity";

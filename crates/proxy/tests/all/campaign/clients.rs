@@ -1,4 +1,4 @@
-//! Applications that follow `docs/applications.md`. After an error they start again, except that a
+//! Applications that follow `docs/run/applications.md`. After an error they start again, except that a
 //! `Producer` must recover by itself.
 
 use std::process::Command;

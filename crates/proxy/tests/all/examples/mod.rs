@@ -1,4 +1,4 @@
-//! The examples of `docs/applications.md`, across a restart of the proxy.
+//! The examples of `docs/run/applications.md`, across a restart of the proxy.
 
 mod orders;
 
@@ -29,7 +29,7 @@ async fn both_orders_are_committed(pod: &Pod, proxy: &mut Process) {
 fn the_page_shows_these_files() {
     let page = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/applications.md"
+        "/../../docs/run/applications.md"
     ))
     .unwrap();
     assert!(page.contains(include_str!("orders.rs")) && page.contains(include_str!("orders.py")));

@@ -10,6 +10,7 @@
     reason = "helpers of tests fail as tests do"
 )]
 
+mod documents;
 pub(crate) mod generated;
 mod wrong;
 

@@ -1,11 +1,10 @@
 //! Checks that every link, anchor, path, command and test that the docs mention exists.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::sync::LazyLock;
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+use super::pages::{FILES, ROOT, files, prose, spans};
+
 /// Each program with subcommands, and the folder that declares its arguments.
 const PROGRAMS: [(&str, &str); 4] = [
     ("cargo xtask ", "xtask/src/main.rs"),
@@ -13,45 +12,6 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("rivven-backup ", "crates/backup/src/"),
     ("rivven-operator ", "src/process/cli.rs"),
 ];
-
-/// The text files of the repository, by relative path.
-static FILES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
-    let (mut files, mut folders) = (BTreeMap::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(Path::new(ROOT).join(&folder))
-            .unwrap()
-            .flatten()
-        {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with('.') || name == "target" {
-                continue;
-            }
-            if entry.file_type().unwrap().is_dir() {
-                folders.push(format!("{folder}{name}/"));
-            } else if let Ok(text) = fs::read_to_string(entry.path()) {
-                files.insert(format!("{folder}{name}"), text);
-            }
-        }
-    }
-    files
-});
-
-fn files(extension: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let all = FILES.iter().map(|(path, text)| (&**path, &**text));
-    all.filter(move |(path, _)| {
-        Path::new(path)
-            .extension()
-            .is_some_and(|it| it == extension)
-    })
-}
-
-fn prose(page: &str) -> impl Iterator<Item = &str> {
-    page.split("```").step_by(2)
-}
-
-fn spans(page: &str) -> impl Iterator<Item = &str> {
-    prose(page).flat_map(|text| text.split('`').skip(1).step_by(2))
-}
 
 /// The code spans, and the lines of code blocks without their comments.
 fn code(page: &str) -> Vec<String> {

@@ -1,0 +1,27 @@
+//! Gives every manifest of the manual to the API server.
+
+#[path = "../../../../unit/documents/manifests.rs"]
+mod manifests;
+
+use std::path::Path;
+
+use super::{Place, objections};
+
+#[tokio::test]
+async fn every_manifest_of_the_manual_passes_strict_validation() {
+    let place = Place::new("documents").await;
+    let shown = manifests::below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"));
+    let mut problems = Vec::new();
+    for (page, object) in &shown {
+        let found = match place.create(object).await {
+            Ok(stored) => objections(&stored),
+            Err(refusal) => vec![refusal],
+        };
+        if !found.is_empty() {
+            problems.push((page, &object["kind"], found));
+        }
+    }
+    place.end().await;
+    println!("manifests of the manual: {}", shown.len());
+    assert!(shown.len() > 30 && problems.is_empty(), "{problems:#?}");
+}

@@ -1,0 +1,50 @@
+//! The shape of the manual: its index, its length, and how a task page begins and ends.
+
+use super::pages::{FILES, manual};
+
+const INDEX: &str = "docs/README.md";
+const MOVED: &str = "# This page has moved";
+const MOST_WORDS: usize = 30_000;
+const TASK_FOLDERS: [&str; 3] = ["docs/run/", "docs/protect/", "docs/pipelines/"];
+/// The tasks that concern the operator's chart or other tools, and no custom resource.
+const WITHOUT_MANIFEST: [&str; 3] = ["gitops.md", "monitoring.md", "upgrade.md"];
+
+/// A page that only keeps an address alive, for messages of earlier releases.
+fn is_pointer(page: &str) -> bool {
+    page.starts_with(MOVED) || page.lines().count() <= 5
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let is_listed = |path: &str| FILES[INDEX].contains(&format!("]({})", &path["docs/".len()..]));
+    let unlisted: Vec<_> = manual()
+        .filter(|(path, page)| *path != INDEX && !is_pointer(page) && !is_listed(path))
+        .map(|(path, _)| path)
+        .collect();
+    assert!(unlisted.is_empty(), "add to {INDEX}: {unlisted:?}");
+}
+
+#[test]
+fn the_user_pages_stay_within_their_word_limit() {
+    let words: usize = manual()
+        .filter(|(path, _)| !path.starts_with("docs/reference/") && !path.starts_with("docs/dev/"))
+        .map(|(_, page)| page.split_whitespace().count())
+        .sum();
+    println!("words outside the reference: {words}");
+    assert!(words <= MOST_WORDS, "{words} words");
+}
+
+#[test]
+fn task_pages_begin_with_a_manifest_and_end_with_their_limits() {
+    let is_task = |path: &str| TASK_FOLDERS.iter().any(|folder| path.starts_with(folder));
+    for (path, page) in manual().filter(|(path, _)| is_task(path)) {
+        let first = page.split("```").find(|block| block.starts_with("yaml"));
+        assert!(
+            first.is_some_and(|block| block.contains("apiVersion: rivven.io/"))
+                || WITHOUT_MANIFEST.iter().any(|name| path.ends_with(name)),
+            "{path} does not begin with a whole manifest"
+        );
+        let last = page.lines().rfind(|line| line.starts_with("## "));
+        assert_eq!(last, Some("## Limits"), "{path}");
+    }
+}

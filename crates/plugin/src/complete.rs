@@ -81,6 +81,14 @@ pub async fn complete(root: &Command, words: &[String]) -> Result<ExitCode, Erro
             match command.get_name() {
                 "backup" | "restore" => names::<RivvenBackup>(before, true).await,
                 "copy" => names::<RivvenConnect>(before, true).await,
+                "confirm" => [
+                    ("cluster", names::<RivvenCluster>(before, true).await),
+                    ("backup", names::<RivvenBackup>(before, true).await),
+                    ("connect", names::<RivvenConnect>(before, true).await),
+                ]
+                .iter()
+                .flat_map(|(kind, names)| names.iter().map(move |name| format!("{kind}/{name}")))
+                .collect(),
                 "verify" => {
                     let mut all = names::<RivvenBackup>(before, true).await;
                     all.extend(names::<RivvenConnect>(before, true).await);

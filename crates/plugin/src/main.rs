@@ -7,6 +7,7 @@ mod change;
 mod check;
 mod commands;
 mod complete;
+mod confirm;
 mod dashboard;
 mod kubeconfig;
 mod logs;
@@ -32,6 +33,7 @@ use args::{NameArgs, TableArgs};
 use backup::{BackupArgs, RestoreArgs};
 use change::RestartArgs;
 use clap::{CommandFactory, Parser, Subcommand};
+use confirm::ConfirmArgs;
 use dashboard::DashboardArgs;
 use logs::LogsArgs;
 use nodes::NodesArgs;
@@ -120,6 +122,11 @@ enum Command {
     Rehearse(RehearseArgs),
     /// Rebuild a lost volume from its backup.
     Rebuild(RebuildArgs),
+    /// List the losses that wait for a confirmation, or confirm one.
+    #[command(
+        after_help = "Exit code: 0 if nothing waits or it is confirmed, 1 if something waits,\n2 if unknown or not confirmed."
+    )]
+    Confirm(ConfirmArgs),
     /// Print the completion script for kubectl.
     #[command(
         after_help = "Put it into your PATH as kubectl_complete-rivven, and make it executable."
@@ -173,6 +180,7 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Rehearse(args) => Box::pin(rehearse::run(&args, &cli.target)).await,
         Command::Refusals(args) => Box::pin(refusals::run(&args, &cli.target)).await,
         Command::Rebuild(args) => rebuild::run(&args, &cli.target).await,
+        Command::Confirm(args) => confirm::run(&args, &cli.target).await,
         Command::Backups => backup::list(&cli.target).await,
         Command::Backup(args) => backup::now(&args, &cli.target).await,
         Command::Verify(args) => Box::pin(sources::verify(&args, &cli.target)).await,

@@ -287,7 +287,12 @@ impl Server {
         name: &str,
         patch: &Value,
     ) -> Result<(), kube::Error> {
-        let request = Request::new(self.path::<K>())
+        self.merge_at(&self.path::<K>(), name, patch).await
+    }
+
+    /// Like [`Self::merge`], with the URL path of the kind.
+    pub async fn merge_at(&self, url: &str, name: &str, patch: &Value) -> Result<(), kube::Error> {
+        let request = Request::new(url)
             .patch(
                 name,
                 &PatchParams::default().validation_strict(),

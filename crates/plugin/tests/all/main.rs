@@ -8,6 +8,7 @@ mod terminal;
 
 mod all_namespaces;
 mod check;
+mod confirm;
 mod dashboard;
 mod documents;
 mod logs;

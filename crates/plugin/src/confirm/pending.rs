@@ -1,0 +1,189 @@
+//! Finds what an object reports until a person confirms it, and the annotation that does so.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use rivven_fsm::{Kind, Reason};
+use serde_json::Value;
+
+/// How an annotation confirms a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    /// The annotation is the record of the loss, and is deleted.
+    Delete,
+    /// A healthy cluster has the annotation too. It is deleted only while the status reports the loss.
+    Reset,
+    /// The annotation gets the id that the status names.
+    Set,
+    /// The id joins the earlier ones, which a backup may not have written to its archive yet.
+    Append,
+}
+
+/// One kind of confirmation.
+pub struct Rule {
+    pub kind: Kind,
+    /// The reasons that it ends. The first is its name if the status has none of them.
+    pub reasons: &'static [Reason],
+    pub annotation: &'static str,
+    method: Method,
+    /// What to do first.
+    pub before: &'static str,
+    /// What the confirmation causes.
+    pub effect: &'static str,
+}
+
+const RULES: &[Rule] = &[
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::RecordsGone],
+        annotation: "rivven.io/canary",
+        method: Method::Reset,
+        before: "If the old volume still exists, bind it again and do not confirm. Otherwise restore what you need: docs/on-call.md#records-are-lost",
+        effect: "The operator creates the missing topics again, empty, and backups are pruned again.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::MembershipLost],
+        annotation: "rivven.io/formed",
+        method: Method::Reset,
+        before: "If the old volumes still exist, bind them again and do not confirm.",
+        effect: "The brokers form a new, empty cluster.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::RecordsLost],
+        annotation: "rivven.io/records-lost",
+        method: Method::Delete,
+        before: "Publish the missing records again if you can.",
+        effect: "Records and restore points expire again.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[
+            Reason::RestoredRecordsKept,
+            Reason::NothingRestored,
+            Reason::RestoreIncomplete,
+        ],
+        annotation: "rivven.io/restored",
+        method: Method::Delete,
+        before: "Check the restored records, and raise the retention of the topics whose old records you need.",
+        effect: "Retention applies again, and deletes the restored records that have expired.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::VolumeDamaged],
+        annotation: "rivven.io/confirm-damage",
+        method: Method::Set,
+        before: "Repair what the report names: docs/repair/power-cuts.md",
+        effect: "This damage is no longer reported.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::LoginsEnded],
+        annotation: "rivven.io/confirm-open",
+        method: Method::Set,
+        before: "If that was a mistake, put `auth` back as it was and do not confirm.",
+        effect: "The cluster stays without logins. Turning them on again needs `auth.mode`.",
+    },
+    Rule {
+        kind: Kind::Backup,
+        reasons: &[Reason::RecordsGone],
+        annotation: "rivven.io/confirm-loss",
+        method: Method::Append,
+        before: "Restore what you need. These restore points may hold the only copy.",
+        effect: "These restore points expire like any other.",
+    },
+    Rule {
+        kind: Kind::Backup,
+        reasons: &[Reason::RecordsNotSaved],
+        annotation: "rivven.io/confirm-gaps",
+        method: Method::Set,
+        before: "Keep records longer, back up more often, or set `continuous`.",
+        effect: "This gap and earlier ones are no longer reported.",
+    },
+    Rule {
+        kind: Kind::Connect,
+        reasons: &[Reason::UndeliveredRecordsDeleted],
+        annotation: "rivven.io/undelivered",
+        method: Method::Delete,
+        before: "Fix the sink, and deliver the records from a backup if you can: docs/on-call.md#a-sink-loses-records",
+        effect: "These records are no longer reported.",
+    },
+];
+
+/// A report that waits for its confirmation.
+pub struct Pending {
+    pub rule: &'static Rule,
+    pub reason: Reason,
+    /// The operator's account of it. Not escaped.
+    pub message: String,
+    /// The value of the annotation that confirms it. `None` deletes the annotation.
+    pub value: Option<String>,
+    /// Changes when more is lost.
+    pub id: String,
+}
+
+/// Returns all that waits on an object.
+pub fn of(kind: Kind, object: &Value) -> Vec<Pending> {
+    let rules = RULES.iter().filter(|rule| rule.kind == kind);
+    rules.filter_map(|rule| rule.pending(object)).collect()
+}
+
+impl Rule {
+    fn pending(&'static self, object: &Value) -> Option<Pending> {
+        let current = object["metadata"]["annotations"][self.annotation].as_str();
+        let (reason, message) = match self.report(&object["status"]) {
+            Some((reason, message)) => (reason, message.to_owned()),
+            None if self.method == Method::Delete => (
+                *self.reasons.first()?,
+                format!("the operator has recorded {}={}", self.annotation, current?),
+            ),
+            None => return None,
+        };
+        let (subject, value) = match self.method {
+            Method::Delete | Method::Reset => (current?, None),
+            Method::Set | Method::Append => {
+                let named = self.named_in(&message)?;
+                (named, Some(self.value(current, named)?))
+            }
+        };
+        let mut hasher = DefaultHasher::new();
+        (object["metadata"]["uid"].as_str(), subject).hash(&mut hasher);
+        Some(Pending {
+            rule: self,
+            reason,
+            id: format!("{:08x}", hasher.finish() >> 32),
+            message,
+            value,
+        })
+    }
+
+    /// Conditions come first, because the message of a Ready object only refers to them.
+    fn report<'a>(&self, status: &'a Value) -> Option<(Reason, &'a str)> {
+        let conditions = status["conditions"].as_array().into_iter().flatten();
+        conditions.chain([status]).find_map(|entry| {
+            let mut reasons = self.reasons.iter();
+            let reason = reasons.find(|reason| entry["reason"] == reason.as_str())?;
+            let message = entry["message"].as_str()?;
+            Some((*reason, message.trim_end_matches(reason.remedy())))
+        })
+    }
+
+    /// The id in the command with which a message ends. The text before it can quote a pod.
+    fn named_in<'a>(&self, message: &'a str) -> Option<&'a str> {
+        let (_, rest) = message.rsplit_once(&format!("{}=", self.annotation))?;
+        let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric() && !"-,".contains(c));
+        words.next().filter(|id| !id.is_empty())
+    }
+
+    /// `None` if the annotation confirms `named` already, and only the status is behind.
+    fn value(&self, current: Option<&str>, named: &str) -> Option<String> {
+        let Some(current) = current else {
+            return Some(named.to_owned());
+        };
+        let is_confirmed = |id| current.split(',').any(|it| it.trim() == id);
+        (!named.split(',').all(is_confirmed)).then(|| match self.method {
+            Method::Append => format!("{current},{named}"),
+            _ => named.to_owned(),
+        })
+    }
+}

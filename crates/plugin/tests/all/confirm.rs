@@ -1,0 +1,157 @@
+//! `confirm` reads the operator's own reports, and the operator accepts what it writes.
+
+use rivven_sim::Behaviour;
+use serde_json::{Value, json};
+
+use crate::status::{model, put, with_status};
+use crate::support::cluster::Clustered;
+use crate::support::{
+    BACKUPS, CLAIMS, CLUSTERS, World, as_wanted, backup, change, clustered, connect, released,
+    until_reason,
+};
+use crate::terminal::{Terminal, USER};
+
+const PAGE: &str = include_str!("../../../../docs/repair/confirm.md");
+const CONNECTS: &str = "rivvenconnects.rivven.io";
+const LOST: &str = "rivven.io/records-lost";
+
+/// Returns the command that the list offers for a reason, as a user would copy it.
+fn offered(terminal: &Terminal, reason: &str) -> String {
+    assert!(PAGE.contains(&format!("`{reason}`")), "{reason}");
+    let listed = terminal.run("confirm -A");
+    listed.assert(1, &[reason, "Report:", "First:", "Effect:"]);
+    let entries = listed.out.split("Confirm:").skip(1);
+    let mut commands = entries.filter_map(|rest| rest.split("Effect:").next());
+    commands.find(|it| it.contains(reason)).unwrap().to_owned()
+}
+
+fn confirm(terminal: &Terminal, reason: &str) {
+    let confirmed = terminal.shell(&offered(terminal, reason));
+    confirmed.assert(0, &[&format!("Confirmed {reason}")]);
+    let left = terminal.run("confirm -A");
+    assert!(!left.out.contains(reason), "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_report_of_a_single_broker_ends_with_its_confirmation() {
+    let mut cluster = released();
+    cluster["spec"]["auth"] = json!({ "enabled": true, "mechanism": "scram" });
+    let world: World = World::with_ready(cluster).await;
+    let terminal = Terminal::at(&world.sim);
+    let ends = async |reason| {
+        until_reason(&world, reason).await;
+        world.settle().await.unwrap();
+        confirm(&terminal, reason);
+        as_wanted(&world).await;
+        world.settle().await.unwrap();
+    };
+    change(&world, &json!({ "auth": { "enabled": false } }));
+    ends("LoginsEnded").await;
+
+    world.fleet.wipe();
+    world.sim.restart_containers("default", "rivven-x-0");
+    ends("RecordsGone").await;
+
+    world.edit("pods", "rivven-x-0", |pod| {
+        pod["status"]["initContainerStatuses"][0]["state"]["terminated"]["message"] =
+            json!(r#"{"damaged": "orders/0 rivven.io/confirm-damage=other"}"#);
+    });
+    ends("VolumeDamaged").await;
+
+    world.annotate(CLUSTERS, "x", LOST, Some("orders/0 from offset 7"));
+    ends("RecordsLost").await;
+
+    for (restored, reason) in [
+        ("20200101T020000Z", "RestoredRecordsKept"),
+        ("20200101T020000Z (no records)", "NothingRestored"),
+        ("20200101T020000Z without audit", "RestoreIncomplete"),
+    ] {
+        world.annotate(CLUSTERS, "x", "rivven.io/restored", Some(restored));
+        world.settle().await.unwrap();
+        confirm(&terminal, reason);
+    }
+    // A healthy cluster has a canary too.
+    terminal.run("confirm").assert(0, &["Nothing waits"]);
+    let refused = terminal.run("confirm cluster/x RecordsGone");
+    refused.assert_error("has no RecordsGone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn brokers_without_their_volumes_form_a_new_cluster() {
+    let world = World::<Clustered>::with_ready(clustered()).await;
+    for ordinal in 0..3 {
+        world.delete(CLAIMS, &format!("data-rivven-x-{ordinal}"));
+        world.delete("pods", &format!("rivven-x-{ordinal}"));
+    }
+    until_reason(&world, "MembershipLost").await;
+    confirm(&Terminal::at(&world.sim), "MembershipLost");
+    as_wanted(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_losses_of_backups_and_sinks_are_confirmed_one_by_one() {
+    const POINTS: [&str; 3] = ["20191229T020000Z", "20191230T020000Z", "20191231T020000Z"];
+    let world: World = World::with_ready(released()).await;
+    let result = json!({
+        "point": "20200101T020000Z", "records": 0, "bytes": 0, "gaps": 0, "protected": POINTS,
+        "missed": { "id": "gap-7", "records": 5, "offsets": "log/0 0-4" },
+    });
+    world.behave(move |pod: &Value| {
+        let is_backup = pod["metadata"]["labels"]["rivven.io/backup"].is_string();
+        is_backup.then(|| Behaviour::EndsWith(0, result.to_string()))
+    });
+    world.apply(backup(&json!({})));
+    world.annotate(BACKUPS, "b", "rivven.io/confirm-loss", Some(POINTS[0]));
+    let sink =
+        json!({ "name": "out", "connector": "stdout", "topics": ["t"], "consumerGroup": "g" });
+    world.apply(connect(&json!({ "sinks": [sink] })));
+    world.annotate(CONNECTS, "p", "rivven.io/undelivered", Some("{}"));
+
+    let terminal = Terminal::at(&world.sim);
+    for reason in [
+        "RecordsNotSaved",
+        "RecordsGone",
+        "UndeliveredRecordsDeleted",
+    ] {
+        world.settle().await.unwrap();
+        confirm(&terminal, reason);
+    }
+    world.settle().await.unwrap();
+    assert_eq!(world.status(BACKUPS, "b")["reason"], "AsWanted");
+    terminal.run("confirm").assert(0, &["Nothing waits"]);
+}
+
+#[test]
+fn only_the_loss_that_was_named_is_confirmed() {
+    let sim = model();
+    let lose = |what: &str| {
+        let why = ("AsWanted", "");
+        let mut cluster = with_status("RivvenCluster", ("shop", "x"), &json!({}), "Ready", why);
+        cluster["metadata"]["annotations"] = json!({ LOST: what });
+        put(&sim, vec![cluster]);
+    };
+    lose("first\u{1b}[2J");
+    let terminal = Terminal::at(&sim);
+    for (arguments, code, phrase) in [
+        ("", 0, "in namespace default"),
+        ("-n shop rivvencluster.rivven.io/x", 1, r"first\u{1b}[2J"),
+        ("-n shop cluster/x RecordsGone", 2, "it has RecordsLost"),
+        ("-n shop backup/x RecordsLost", 2, "not found"),
+        ("-n shop x RecordsLost", 2, "cluster/NAME"),
+        ("-n shop cluster/../x RecordsLost", 2, "a-z"),
+        ("-A cluster/x RecordsLost", 2, "cannot be used with"),
+    ] {
+        let output = terminal.run(&format!("confirm {arguments}"));
+        output.assert(code, &[phrase]);
+    }
+    let outdated = offered(&terminal, "RecordsLost");
+    lose("second\nfirst");
+    terminal.shell(&outdated).assert_error("has changed");
+    assert_eq!(sim.log().of(USER).writes().0.len(), 0);
+
+    let confirmed = terminal.run("confirm -n shop cluster/x RecordsLost");
+    confirmed.assert(0, &["second first"]);
+    terminal.run("confirm -A").assert(0, &["Nothing waits"]);
+    terminal.forbid(&["/apis/rivven.io/v1alpha1/rivvenbackups"]);
+    terminal.run("confirm -A").assert_error("forbidden");
+}

@@ -9,6 +9,7 @@ mod terminal;
 mod all_namespaces;
 mod check;
 mod commits;
+mod confirm;
 mod dashboard;
 mod documents;
 mod logs;

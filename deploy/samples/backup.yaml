@@ -1,4 +1,4 @@
-# The records of `quickstart`, saved to a volume every night. docs/backup.md shows buckets.
+# The records of `quickstart`, saved to a volume every night. docs/protect/backup.md shows buckets.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-# The records of `quickstart`, saved to a volume every second. In production, use a bucket: docs/backup-stores.md.
+# The records of `quickstart`, saved to a volume every second. In production, use a bucket: docs/protect/stores.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -42,7 +42,7 @@ spec:
       # Keys: access_key_id, secret_access_key; optionally region and endpoint.
       configSecretRef: s3-credentials
       config:
-        # A folder and a view for each table: docs/lake.md.
+        # A folder and a view for each table: docs/pipelines/lake.md.
         layout: tables
       s3:
         bucket: data-lake

@@ -103,7 +103,7 @@ condition_types! {
     ConsumerGroupsDistinct,
     /// The continuous backups have saved the expired records. Absent if they have.
     ExpiredRecordsSaved,
-    /// No CDC source reports a table that differs from its topic. Absent if none does.
+    /// No connector reports a table that differs from its topic. Absent if none does.
     TablesInSync,
     /// The proxy has all logins, roles and rules. Absent if it has, or without logins.
     AccessApplied,
@@ -120,6 +120,8 @@ condition_types! {
     LoginsKept,
     /// Transactions stay atomic in a restore or rebuild. Absent while no client uses them.
     TransactionsAtomic,
+    /// No running connector reports a warning. Absent if none does.
+    ConnectorsHealthy,
 }
 
 impl ConditionType {
@@ -153,6 +155,7 @@ impl ConditionType {
             | Self::ConsumerGroupsDistinct
             | Self::ExpiredRecordsSaved
             | Self::TablesInSync
+            | Self::ConnectorsHealthy
             | Self::AccessApplied
             | Self::VolumeChecked
             | Self::VolumeIntact

@@ -83,7 +83,7 @@ reasons! {
     /// A replica does not hold every acknowledged record yet.
     ReplicaOutOfSync => "Wait; if it persists, see the log of the broker that is behind, and its disk.",
     /// The operator cannot read an object that it needs.
-    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names, or see docs/install.md#namespaces-that-cannot-be-read.",
+    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names, or see docs/run/teams.md#namespaces-that-cannot-be-read.",
     /// The object is being deleted.
     Deleting => "Wait; the message names what is deleted next.",
 
@@ -98,7 +98,7 @@ reasons! {
     /// The spec uses something that this installation of the operator does not allow.
     NotAllowedByInstallation needs person => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
     /// The spec has more than one broker, but this broker version runs standalone only.
-    BrokerCannotCluster needs person => "Set `replicas: 1`. Clustering needs Rivven 0.1.0, which is not released: see docs/clustering.md.",
+    BrokerCannotCluster needs person => "Set `replicas: 1`. Clustering needs Rivven 0.1.0, which is not released: see docs/run/several-brokers.md.",
     /// TLS is enabled, but this broker version is not known to support it between brokers.
     BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
     /// The brokers do not support the requested authentication mechanism.
@@ -159,7 +159,7 @@ reasons! {
     /// `storage.autoExpand.max` allows.
     VolumesAtMaximum => "Raise `storage.autoExpand.max`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
     /// Volume usage could not be read from the kubelet.
-    VolumeFiguresMissing => "Fix what the message names: see docs/monitoring.md#disk-usage.",
+    VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.
     HandingOver => "Wait.",
     /// A broker is not restarted, because a disruption budget blocks it or its next pod could not
@@ -184,7 +184,7 @@ reasons! {
     /// The pod's volume claim is not bound.
     VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`.",
     /// The image cannot be pulled.
-    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/connectors.md#choose-a-worker.",
+    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
     ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
     /// The broker exited, and the kubelet restarts it.
@@ -296,7 +296,7 @@ reasons! {
 
     /// No record is ever deleted, because this broker version does not enforce retention and
     /// `storage.deleteExpired` is not set.
-    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/clusters.md#retention.",
+    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/run/topics.md#retention.",
     /// Expired records could not be found or deleted.
     ExpiryFailed => "See the message; the operator retries.",
     /// Deleting expired records frees little space: only whole segments are freed, and they are
@@ -340,14 +340,14 @@ reasons! {
     /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
     PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
-    SinkLosesRecords => "Keep the records in their topics, and see docs/connectors.md#sinks-that-lose-records.",
+    SinkLosesRecords => "Keep the records in their topics, and see docs/pipelines/connectors.md#sinks-that-lose-records.",
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
     SinkBehindRetention => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
     UndeliveredRecordsDeleted => "Deliver them from a backup or from their source if you can, then delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
     /// A CDC source has stopped, because the database no longer has changes that the topic lacks.
-    ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/cdc.md#when-changes-are-lost.",
-    /// A table differs from its topic, and its CDC source does not copy it by itself.
+    ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
+    /// A table in the database or in a bucket differs from its topic.
     TablesStale => "Readers of the topic have wrong rows until the table is copied again. See docs/on-call.md#a-table-differs-from-its-topic.",
     /// Two sinks read a topic as the same consumer group.
     ConsumerGroupShared => "After a restart, each continues at the offsets of the other and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
@@ -380,7 +380,7 @@ reasons! {
     /// it.
     RestoredRecordsKept => "Raise the retention of the topics that you need, then delete the annotation `rivven.io/restored` of the cluster.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
-    VolumeLost => "Run `kubectl rivven rebuild`, or see docs/backup.md#rebuild-a-lost-volume.",
+    VolumeLost => "Run `kubectl rivven rebuild`, or see docs/repair/rebuild.md#rebuild-a-lost-volume.",
     /// A new volume is being written from the backup.
     Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
@@ -394,7 +394,7 @@ reasons! {
     /// The restored backup lacks records or topics that were never saved.
     RestoreIncomplete => "Publish the missing records again if you can. Then delete the RivvenRestore, or the annotation `rivven.io/restored` of the cluster.",
     /// The cluster started empty, because the state that `restoreFrom` names has no records.
-    NothingRestored => "If you expected records, restore an earlier state before clients publish: docs/backup.md#recover-from-a-disaster. Otherwise delete the annotation `rivven.io/restored` of the cluster.",
+    NothingRestored => "If you expected records, restore an earlier state before clients publish: docs/protect/restore.md#recover-from-a-disaster. Otherwise delete the annotation `rivven.io/restored` of the cluster.",
     /// The operator checks that a changed pod can start, before the running one stops for it.
     CheckingPod => "Wait; the running pod stays until the check has passed.",
     /// Kubernetes would refuse the changed pod, or could not start it, so the running one stays.
@@ -403,7 +403,7 @@ reasons! {
     NoNodeFits => "Correct the field that the message names, or add a node. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// The sidecar that keeps the broker's write-ahead log empty does not run. The broker serves
     /// without it.
-    WalNotTrimmed => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/clusters.md#the-write-ahead-log.",
+    WalNotTrimmed => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/understand/broker-pod.md#the-trimmer.",
     /// `storage.size` has no unit, so it is a few bytes.
     SizeWithoutUnit => "Add the unit to `storage.size`.",
     /// The broker's proxy has not confirmed a login or a rule yet.
@@ -417,25 +417,27 @@ reasons! {
     /// The cluster does not give this topic or group name to the object's namespace.
     NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
-    AccessNotApplied => "Correct what the message names. See docs/logins.md#when-something-fails.",
+    AccessNotApplied => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
     /// The node of the only broker does not report to Kubernetes. The broker may still run there.
-    NodeUnreachable => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/lost-nodes.md.",
+    NodeUnreachable => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/repair/rebuild.md.",
     /// The node of the only broker is deleted, or is unreachable and tainted as out of service.
-    NodeLost => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/lost-nodes.md.",
+    NodeLost => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/repair/rebuild.md.",
     /// The broker's volume was not checked before it started.
-    VolumeUnchecked => "Without the check, a power cut can hide acknowledged records. See docs/power-cuts.md.",
+    VolumeUnchecked => "Without the check, a power cut can hide acknowledged records. See docs/repair/power-cuts.md.",
     /// The check before the broker's start has repaired what a power cut left on its volume.
     VolumeRepaired => "Nothing to do.",
     /// The broker has started unchecked after a power cut, and has hidden records or reused offsets.
-    VolumeDamaged => "See docs/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
+    VolumeDamaged => "See docs/repair/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
     /// No proxy works around the broker's faults.
-    ClientsUnprotected => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/applications.md.",
+    ClientsUnprotected => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/run/applications.md.",
     /// A backup of the broker from before a rebuild has uploaded records after it.
-    UploadsSuperseded => "See docs/lost-nodes.md#limits.",
+    UploadsSuperseded => "See docs/repair/rebuild.md#limits.",
     /// A change has turned off the logins of a running cluster.
     LoginsEnded => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
     /// Clients use transactions, which have limits on the released broker.
-    TransactionsInUse => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/applications.md#transactions.",
+    TransactionsInUse => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
+    /// A connector runs, but waits for its database, falls behind, or refuses every request.
+    ConnectorWarning => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
 }
 
 impl fmt::Display for Reason {

@@ -127,6 +127,10 @@ impl Warning {
         condition: ConditionType::TransactionsAtomic,
         reason: Reason::TransactionsInUse,
     };
+    pub(crate) const CONNECTOR: Self = Self {
+        condition: ConditionType::ConnectorsHealthy,
+        reason: Reason::ConnectorWarning,
+    };
     /// One warning for each type of condition.
     pub const ALL: &[Self] = &[
         Self::ACCESS_NOT_APPLIED,
@@ -146,6 +150,7 @@ impl Warning {
         Self::UNDELIVERED,
         Self::GROUP_SHARED,
         Self::TABLES_STALE,
+        Self::CONNECTOR,
         Self::WAITING_FOR_BACKUP,
         Self::NOT_ALLOWED,
         Self::CREDENTIALS_IN_SPEC,

@@ -407,7 +407,7 @@ pub struct ConnectorStatus {
     /// Machine-readable reason why it is `Refused`, or `ChangesMissing` if a CDC source has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why it is not running.
+    /// Why it is not running. While it runs: its warnings, and the result of its scheduled comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// Pod that runs it.
@@ -441,7 +441,7 @@ pub struct ConnectorStatus {
     /// The table that a CDC source is copying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyProgress>,
-    /// Up to 20 tables that differ from their topic, and that the source does not copy by itself.
+    /// Up to 20 tables that differ from their topic, and that are not copied without a request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale_tables: Vec<StaleTable>,
 }

@@ -28,7 +28,7 @@ pub struct TlsSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
     /// Secret with the `ca.crt` that verifies client certificates. If set, clients must present
-    /// one.
+    /// one. Refused in a RivvenConnect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_ca_secret_name: Option<String>,

@@ -59,7 +59,7 @@ pub fn without_restore(version: &str) -> Option<String> {
     let version = version.strip_prefix('v').unwrap_or(version);
     (!RESTORABLE.contains(&version)).then(|| {
         format!(
-            "restoreFrom: restoring a volume is untested for Rivven {version}; set version to {}, or restore into the running cluster (docs/backup.md)",
+            "restoreFrom: restoring a volume is untested for Rivven {version}; set version to {}, or restore into the running cluster (docs/protect/restore.md)",
             RESTORABLE.join(" or ")
         )
     })

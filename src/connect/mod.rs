@@ -38,7 +38,8 @@ impl Reconciler for RivvenConnect {
         let mut view = observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await?;
         view.findings.login = logins::confirmation(ctx, self).await;
         view.findings.undelivered = sinks::losses(self);
-        view.findings.stale_tables = tables::with_commands(self, &view.stale_tables);
+        view.findings.stale_tables = tables::with_commands(self, &view);
+        view.findings.connector_warnings = tables::warnings(&view);
         view.findings.abandoned_slots = slots::abandoned(self, &view.slots);
         view.findings.credentials_in_spec = risks::credentials(&self.spec);
         Ok(view)

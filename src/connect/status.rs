@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Reason;
+use rivven_fsm::guard::list;
 use rivven_fsm::{Decision, connect};
 
 use super::observe::ConnectView;
@@ -120,16 +121,22 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView, na
             ConnectorType::Source => {
                 connector.replication_slot = view.slots.get(&connector.name).cloned();
                 connector.address = view.addresses.get(&connector.name).cloned();
-                let stale = view.stale_tables.get(&connector.name);
-                connector.stale_tables = stale.cloned().unwrap_or_default();
                 connect::Role::Source
             }
             ConnectorType::Sink => connect::Role::Sink,
         };
         let name = connector.name.clone();
-        let Some(figures) = view.stats.get(&connect::Connector { role, name }) else {
+        let id = connect::Connector { role, name };
+        connector.stale_tables = view.stale_tables.get(&id).cloned().unwrap_or_default();
+        let Some(figures) = view.stats.get(&id) else {
             continue;
         };
+        let compared = figures
+            .comparison
+            .iter()
+            .map(|it| format!("the last comparison: {}", it.message));
+        let notes: Vec<_> = figures.warnings.iter().cloned().chain(compared).collect();
+        connector.message = connector.message.take().or_else(|| list(&notes));
         // The API server would refuse the whole status for a larger number.
         let fits = |number: &u64| i64::try_from(*number).is_ok();
         connector.lag = figures.lag.filter(fits).or(connector.lag);

@@ -413,6 +413,36 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 ],
             },
             Alert {
+                name: "RivvenComparisonDiffers",
+                severity: "warning",
+                expr: "max by (namespace, source) (increase(rivven_connect_source_verify_differences_total[1h])) > 0",
+                wait: "0m",
+                summary: "The scheduled comparison of source {{ $labels.source }} in {{ $labels.namespace }} has found a difference",
+                description: "A copy may have repaired it already, but readers had wrong rows. The worker's log names the table.",
+                section: "a-table-differs-from-its-topic",
+                fires: &[
+                    r#"rivven_connect_source_verify_differences_total{namespace="a",source="x"} 0+1"#,
+                ],
+                silent: &[
+                    r#"rivven_connect_source_verify_differences_total{namespace="a",source="x"} 1"#,
+                ],
+            },
+            Alert {
+                name: "RivvenConnectorWarning",
+                severity: "warning",
+                expr: r#"max by (namespace, name) (rivven_operator_condition{type="ConnectorsHealthy"}) == 1"#,
+                wait: "5m",
+                summary: "A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} reports a warning",
+                description: "It runs, but records may not flow. The condition ConnectorsHealthy says why, and what to do.",
+                section: "a-connector-reports-a-warning",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenConnect",namespace="a",name="x",type="ConnectorsHealthy",status="False",reason="ConnectorWarning"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenConnect",namespace="a",name="x",type="TablesInSync",status="False",reason="TablesStale"} 1"#,
+                ],
+            },
+            Alert {
                 name: "RivvenRetentionWaits",
                 severity: "warning",
                 expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",reason="WaitingForBackup"}) == 1"#,

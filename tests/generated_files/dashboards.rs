@@ -305,7 +305,7 @@ pub fn series() -> Vec<String> {
     series
 }
 
-/// The metrics in a query that neither the operator nor the brokers export.
+/// The metrics in a query that neither the operator, the brokers nor the sources export.
 pub fn unknown(query: &str) -> Vec<&str> {
     let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let is_known = |word: &str| {
@@ -313,7 +313,12 @@ pub fn unknown(query: &str) -> Vec<&str> {
         let ours = METRICS.iter().any(|metric| {
             metric.name == word || (metric.name == histogram && metric.kind == "histogram")
         });
-        ours || OF_BROKERS.iter().any(|(name, _)| *name == word)
+        let of_sources = word
+            .strip_prefix("rivven_connect_source_")
+            .is_some_and(|name| {
+                include_str!("../../crates/worker/src/metrics.rs").contains(&format!("{name}\""))
+            });
+        ours || of_sources || OF_BROKERS.iter().any(|(name, _)| *name == word)
     };
     words
         .filter(|word| word.starts_with("rivven_") && !is_known(word))

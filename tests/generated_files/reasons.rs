@@ -93,7 +93,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Connectors",
-        "ChangesMissing ConnectorFailing ConnectorMoving ConnectorRefused ConnectorsUnknown ConsumerGroupShared \
+        "ChangesMissing ConnectorFailing ConnectorMoving ConnectorRefused ConnectorWarning ConnectorsUnknown ConsumerGroupShared \
          CredentialsInSpec ReplicationSlotKept SinkBehindRetention SinkLosesRecords TablesStale TopicMissing \
          UndeliveredRecordsDeleted WorkerExited WorkerNotReady \
          WorkersChanging WorkersStarting",

@@ -24,6 +24,8 @@ pub struct Findings {
     /// The sinks that are about to lose records to retention.
     pub risks: Option<Cause>,
     pub stale_tables: StaleTables,
+    /// What running connectors report, such as a stream that has stalled.
+    pub connector_warnings: Vec<String>,
     pub shared_groups: SharedGroups,
     /// The sinks with which the worker loses records.
     pub unreliable_sinks: Vec<String>,
@@ -51,6 +53,10 @@ impl Input<'_> {
         }
         decision = report_risks(decision, findings.risks.as_ref());
         decision = findings.stale_tables.report(decision);
+        if let Some(first) = findings.connector_warnings.first() {
+            decision =
+                Warning::CONNECTOR.report_as_reason(decision, first, &findings.connector_warnings);
+        }
         decision = findings.shared_groups.report(decision);
         decision = Warning::SINK_LOSES_RECORDS.report(decision, &findings.unreliable_sinks);
         decision = Warning::SLOT_KEPT.report(decision, &findings.abandoned_slots);

@@ -21,10 +21,15 @@ impl StaleTables {
 
     /// Adds a table. `command` copies it again.
     pub fn add(&mut self, source: &str, table: &str, cause: &str, command: &str) {
+        self.add_finding(format!(
+            "table {table} of source {source} differs from its topic ({cause}): run `{command}`"
+        ));
+    }
+
+    /// Adds what a sink or a scheduled comparison has found.
+    pub fn add_finding(&mut self, finding: String) {
         match self.findings.len() {
-            ..MAX_LISTED => self.findings.push(format!(
-                "table {table} of source {source} differs from its topic ({cause}): run `{command}`"
-            )),
+            ..MAX_LISTED => self.findings.push(finding),
             MAX_LISTED => self.findings.push("status.connectors has more".to_owned()),
             _ => {}
         }

@@ -28,6 +28,7 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(150);
 const MIN_UPTIME_SECS: u64 = 5;
 const MAX_CONNECTORS: usize = 1000;
 const MAX_STALE_TABLES: usize = 20;
+const MAX_WARNINGS: usize = 4;
 
 /// The body of `/health`.
 #[derive(Debug, Deserialize)]
@@ -51,6 +52,30 @@ struct ConnectorHealth {
     copy: Option<ReportedCopy>,
     #[serde(default)]
     stale_tables: Vec<ReportedTable>,
+    #[serde(default)]
+    warnings: Vec<ReportedWarning>,
+    verify: Option<Comparison>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ReportedWarning {
+    message: String,
+}
+
+/// The last scheduled comparison of a source's tables with their topics.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub(crate) struct Comparison {
+    pub verdict: Verdict,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    Equal,
+    Differs,
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -105,6 +130,8 @@ pub(crate) struct ConnectorStats {
     pub copy: Option<ReportedCopy>,
     /// `None`: the source may not know them yet.
     pub stale_tables: Option<Vec<ReportedTable>>,
+    pub warnings: Vec<String>,
+    pub comparison: Option<Comparison>,
 }
 
 type Stats = BTreeMap<Connector, ConnectorStats>;
@@ -229,6 +256,16 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
                 changes_missing: connector.changes_missing.is_some(),
                 copy: connector.copy(),
                 stale_tables: connector.stale_tables(),
+                warnings: connector
+                    .warnings
+                    .iter()
+                    .take(MAX_WARNINGS)
+                    .map(|it| words(&it.message))
+                    .collect(),
+                comparison: connector.verify.as_ref().map(|it| Comparison {
+                    message: words(&it.message),
+                    ..*it
+                }),
             },
         )
     };

@@ -1,15 +1,18 @@
-//! The copies and the stale tables that CDC sources report.
+//! The copies, stale tables and warnings that connectors report.
 
 use std::collections::BTreeMap;
 
-use rivven_fsm::connect::{Connector, StaleTables};
+use rivven_fsm::connect::{Connector, Role, StaleTables};
 
-use super::view::source_id;
+use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connect::{ConnectorType, StaleTable};
-use crate::broker::{ConnectorStats, ReportedTable};
+use crate::broker::{ConnectorStats, ReportedTable, Verdict};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::redact::sanitize;
+
+/// More would not fit into the message of a condition.
+const MAX_WARNINGS: usize = 4;
 
 /// Redacts the `values` of Secrets, or drops the texts if the pod's values are unknown. The names of
 /// tables stay, because a Secret often holds the name of their database.
@@ -17,6 +20,13 @@ pub(super) fn redact(stats: &mut ConnectorStats, values: Option<&[String]>) {
     if let Some(copy) = &mut stats.copy {
         let text = copy.waiting_for.take();
         copy.waiting_for = text.zip(values).map(|(text, all)| sanitize(&text, all));
+    }
+    let compared = stats.comparison.iter_mut().map(|it| &mut it.message);
+    for text in stats.warnings.iter_mut().chain(compared) {
+        *text = values.map_or_else(
+            || "see the worker's log".to_owned(),
+            |all| sanitize(text, all),
+        );
     }
     let Some(values) = values else {
         stats.stale_tables = None;
@@ -27,47 +37,92 @@ pub(super) fn redact(stats: &mut ConnectorStats, values: Option<&[String]>) {
     }
 }
 
-/// Returns the stale tables by source. A source that reports no list keeps that of the status, so that
+/// Returns the stale tables by connector. One that reports no list keeps that of the status, so that
 /// a restart of its worker does not end the warning.
 pub(super) fn stale(
     connect: &RivvenConnect,
     stats: &BTreeMap<Connector, ConnectorStats>,
-) -> BTreeMap<String, Vec<StaleTable>> {
-    let recorded = |name: &str| {
+) -> BTreeMap<Connector, Vec<StaleTable>> {
+    let recorded = |id: &Connector| {
         let mut all = connect.status.iter().flat_map(|status| &status.connectors);
-        let found = all.find(|it| it.type_ == ConnectorType::Source && it.name == name)?;
+        let is_source = id.role == Role::Source;
+        let found =
+            all.find(|it| (it.type_ == ConnectorType::Source) == is_source && it.name == id.name)?;
         Some(&found.stale_tables)
     };
     let sources = connect.spec.sources.iter().filter(|source| source.enabled);
+    let sinks = connect.spec.sinks.iter().filter(|sink| sink.enabled);
     let table = |stale: &ReportedTable| StaleTable {
         table: stale.table.clone(),
         cause: stale.cause.clone(),
     };
-    let lists = sources.map(|source| {
-        let stats = stats.get(&source_id(source));
-        let tables = match stats.and_then(|stats| stats.stale_tables.as_ref()) {
+    let lists = sources.map(source_id).chain(sinks.map(sink_id)).map(|id| {
+        let tables = match stats.get(&id).and_then(|stats| stats.stale_tables.as_ref()) {
             Some(reported) => reported.iter().map(table).collect(),
-            None => recorded(&source.name).cloned().unwrap_or_default(),
+            None => recorded(&id).cloned().unwrap_or_default(),
         };
-        (source.name.clone(), tables)
+        (id, tables)
     });
     lists.collect()
 }
 
-/// Adds to each stale table the command that copies it.
-pub(crate) fn with_commands(
-    connect: &RivvenConnect,
-    stale: &BTreeMap<String, Vec<StaleTable>>,
-) -> StaleTables {
-    let (key, mut all) = (ObjectKey::of(connect), StaleTables::default());
-    for (source, tables) in stale {
+/// Returns the stale tables with the commands that copy them, and what comparisons have found.
+pub(crate) fn with_commands(connect: &RivvenConnect, view: &ConnectView) -> StaleTables {
+    let (
+        ObjectKey {
+            namespace, name, ..
+        },
+        mut all,
+    ) = (ObjectKey::of(connect), StaleTables::default());
+    for (
+        Connector {
+            role,
+            name: connector,
+        },
+        tables,
+    ) in &view.stale_tables
+    {
         for StaleTable { table, cause } in tables {
-            let (namespace, name, word) = (key.namespace, key.name, shell_word(table));
-            let command = format!("kubectl rivven copy -n {namespace} {name} {source} {word}");
-            all.add(source, table, cause, &command);
+            if *role == Role::Sink {
+                all.add_finding(format!(
+                    "table {table} of sink {connector} lacks rows ({cause}): run `kubectl rivven copy` for its source"
+                ));
+                continue;
+            }
+            let command = format!(
+                "kubectl rivven copy -n {namespace} {name} {connector} {}",
+                shell_word(table)
+            );
+            all.add(connector, table, cause, &command);
         }
     }
+    comparisons(view, Verdict::Differs).for_each(|it| all.add_finding(it));
     all
+}
+
+/// Returns the warnings of running connectors, and the comparisons that have no result.
+pub(crate) fn warnings(view: &ConnectView) -> Vec<String> {
+    let reported = view.stats.iter().flat_map(|(id, stats)| {
+        let named = move |text| format!("{} {}: {text}", id.role.as_str(), id.name);
+        stats.warnings.iter().map(named)
+    });
+    reported
+        .chain(comparisons(view, Verdict::Unknown))
+        .take(MAX_WARNINGS)
+        .collect()
+}
+
+fn comparisons(view: &ConnectView, verdict: Verdict) -> impl Iterator<Item = String> {
+    view.stats.iter().filter_map(move |(id, stats)| {
+        let found = stats
+            .comparison
+            .as_ref()
+            .filter(|it| it.verdict == verdict)?;
+        Some(format!(
+            "the last comparison of source {}: {}",
+            id.name, found.message
+        ))
+    })
 }
 
 /// Whoever can create a table chooses its name, and a person pastes the command into a shell.

@@ -36,8 +36,8 @@ pub struct ConnectView {
     pub(crate) slots: BTreeMap<String, String>,
     /// The address of each webhook source, by its name.
     pub(crate) addresses: BTreeMap<String, String>,
-    /// The tables of each source that differ from their topic.
-    pub(crate) stale_tables: BTreeMap<String, Vec<StaleTable>>,
+    /// The tables of each connector that differ from their topic.
+    pub(crate) stale_tables: BTreeMap<Connector, Vec<StaleTable>>,
     /// The other input of the decision.
     pub(crate) findings: fsm::Findings,
 }

@@ -56,7 +56,7 @@ impl Report {
             ),
             (
                 "damaged",
-                "Consumers may have missed records: publish them again, or restore them from a backup. See docs/power-cuts.md",
+                "Consumers may have missed records: publish them again, or restore them from a backup. See docs/repair/power-cuts.md",
             ),
             (
                 "failed",

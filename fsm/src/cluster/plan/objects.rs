@@ -109,7 +109,7 @@ fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
     let (on, message) = if kinds.len() > 1 {
         let kinds = kinds.join(", ");
         let message = format!(
-            "{kinds} with the required names exist and do not belong to this cluster; rename this cluster or remove them (after a restore: docs/backup.md#restore-kubernetes-objects)"
+            "{kinds} with the required names exist and do not belong to this cluster; rename this cluster or remove them (after a restore: docs/protect/restore.md#restore-kubernetes-objects)"
         );
         (kinds, message)
     } else {

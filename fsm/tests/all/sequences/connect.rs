@@ -58,7 +58,10 @@ impl Connect {
                 .get_or_insert_default()
                 .add(("s", "t"), (0, 1), 1),
             1 => found.risks = Some(Cause::new(Reason::SinkBehindRetention, text())),
-            2 => found.stale_tables.add("a", "table", "cause", "command"),
+            2 => {
+                found.stale_tables.add("a", "table", "cause", "command");
+                found.connector_warnings = vec![text()];
+            }
             3 => found
                 .shared_groups
                 .compare(("s", sink), &topics, ("other", sink)),

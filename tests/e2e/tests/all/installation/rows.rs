@@ -1,4 +1,4 @@
-//! Replays records into rows as `docs/cdc.md` describes, and compares the rows with the tables.
+//! Replays records into rows as `docs/pipelines/cdc.md` describes, and compares the rows with the tables.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;

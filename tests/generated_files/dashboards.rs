@@ -305,7 +305,7 @@ pub fn series() -> Vec<String> {
     series
 }
 
-/// The metrics in a query that neither the operator, the brokers nor the sources export.
+/// The metrics in a query that neither the operator, the brokers nor the sources' comparisons export.
 pub fn unknown(query: &str) -> Vec<&str> {
     let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let is_known = |word: &str| {
@@ -314,9 +314,10 @@ pub fn unknown(query: &str) -> Vec<&str> {
             metric.name == word || (metric.name == histogram && metric.kind == "histogram")
         });
         let of_sources = word
-            .strip_prefix("rivven_connect_source_")
+            .strip_prefix("rivven_connect_source_verify_")
             .is_some_and(|name| {
-                include_str!("../../crates/worker/src/metrics.rs").contains(&format!("{name}\""))
+                include_str!("../../crates/worker/src/metrics.rs")
+                    .contains(&format!("register({:?}", name.trim_end_matches("_total")))
             });
         ours || of_sources || OF_BROKERS.iter().any(|(name, _)| *name == word)
     };

@@ -28,7 +28,7 @@ async fn crashing() -> World {
     let world = World::started();
     world.behave(|pod| {
         let clusters = pod["spec"].to_string().contains("RIVVEN_CLUSTER_NAME");
-        if text(&pod["metadata"]["name"]).contains("check") {
+        if text(&pod["spec"]["restartPolicy"]) == "Never" {
             return Some(Behaviour::Creating);
         }
         clusters.then(|| Behaviour::CrashLoop("invalid address".to_owned()))

@@ -344,7 +344,7 @@ reasons! {
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
     SinkBehindRetention => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
-    UndeliveredRecordsDeleted => "Deliver them from a backup or from their source if you can, then delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
+    UndeliveredRecordsDeleted => "Deliver them from a backup or from their source if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
     /// A CDC source has stopped, because the database no longer has changes that the topic lacks.
     ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
     /// A table in the database or in a bucket differs from its topic.
@@ -386,11 +386,11 @@ reasons! {
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
     RebuildImpossible => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
     /// The volume was rebuilt from the backup, which may lack the last records.
-    RecordsLost => "Publish the missing records again if you can, then delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
+    RecordsLost => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them.
     RecordsNotSaved needs person => "Keep records longer, back up more often, or set `continuous`. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
-    RebuildIncomplete => "Unless that is intended, change the RivvenBackup, or name another one in `storage.rebuild.backupRef`.",
+    RebuildIncomplete => "Unless that is intended, change the setting that the message names. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.
     RestoreIncomplete => "Publish the missing records again if you can. Then delete the RivvenRestore, or the annotation `rivven.io/restored` of the cluster.",
     /// The cluster started empty, because the state that `restoreFrom` names has no records.

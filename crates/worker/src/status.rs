@@ -77,6 +77,13 @@ pub(crate) struct StaleTable {
     pub(crate) cause: String,
 }
 
+/// A problem that lasts while the connector keeps running.
+#[derive(Clone, PartialEq, Serialize)]
+pub(crate) struct Warning {
+    pub(crate) reason: &'static str,
+    message: String,
+}
+
 /// A connector's entry in `/health`.
 #[derive(Clone, Default, Serialize)]
 pub(crate) struct Report {
@@ -104,6 +111,9 @@ pub(crate) struct Report {
     pub(crate) copy: Option<CopyProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stale_tables: Vec<StaleTable>,
+    /// Sorted by reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<Warning>,
     /// The broker has every change that the database's log holds before this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) log_position: Option<String>,
@@ -182,6 +192,30 @@ impl Status {
         let message = self.redactor.message(&anyhow::anyhow!("{warning}"));
         tracing::warn!("{} {}: {message}", self.role.as_str(), self.name);
         self.lock().last_error = Some(message);
+    }
+
+    /// Reports a lasting problem, or withdraws it with `None`. The operator copies the message into a
+    /// status, so it must hold no counter or time. Only a change is logged.
+    pub(crate) fn set_warning(&self, reason: &'static str, message: Option<&str>) {
+        let new = message.map(|message| Warning {
+            reason,
+            message: self.redactor.message(&anyhow::anyhow!("{message}")),
+        });
+        {
+            let warnings = &mut self.lock().warnings;
+            if warnings.iter().find(|it| it.reason == reason) == new.as_ref() {
+                return;
+            }
+            warnings.retain(|it| it.reason != reason);
+            warnings.extend(new.clone());
+            warnings.sort_by_key(|it| it.reason);
+        }
+        let (role, name) = (self.role.as_str(), &self.name);
+        if let Some(Warning { message, .. }) = new {
+            tracing::warn!("{role} {name}: {message}");
+        } else {
+            tracing::info!("{role} {name}: the warning {reason} has ended");
+        }
     }
 
     /// Logs and counts an error. All errors pass here, so that all are redacted.

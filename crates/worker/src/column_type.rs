@@ -20,6 +20,8 @@ pub(crate) enum ColumnType {
         precision: u8,
         scale: u8,
     },
+    /// A decimal number with any number of digits.
+    Numeric,
     Date,
     Time,
     Timestamp,
@@ -32,7 +34,7 @@ pub(crate) enum ColumnType {
     List(Box<Self>),
 }
 
-const NAMES: [(ColumnType, &str); 14] = [
+const NAMES: [(ColumnType, &str); 15] = [
     (ColumnType::Boolean, "boolean"),
     (ColumnType::Int16, "int16"),
     (ColumnType::Int32, "int32"),
@@ -40,6 +42,7 @@ const NAMES: [(ColumnType, &str); 14] = [
     (ColumnType::Uint64, "uint64"),
     (ColumnType::Float32, "float32"),
     (ColumnType::Float64, "float64"),
+    (ColumnType::Numeric, "numeric"),
     (ColumnType::Date, "date"),
     (ColumnType::Time, "time"),
     (ColumnType::Timestamp, "timestamp"),
@@ -50,13 +53,13 @@ const NAMES: [(ColumnType, &str); 14] = [
 ];
 
 impl ColumnType {
-    /// Text, if the number does not fit the 128-bit decimals of Parquet's readers.
+    /// [`Self::Numeric`], if the number does not fit the 128-bit decimals of Parquet's readers.
     pub(crate) fn decimal(precision: u32, scale: u32) -> Self {
         match (precision.try_into(), scale.try_into()) {
             (Ok(precision @ 1..=38), Ok(scale)) if scale <= precision => {
                 Self::Decimal { precision, scale }
             }
-            _ => Self::Text,
+            _ => Self::Numeric,
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) fn type_name(kind: &ColumnType) -> String {
         ColumnType::Bytes => "BLOB",
         ColumnType::Uuid => "UUID",
         ColumnType::Json => "JSON",
-        ColumnType::Text => "VARCHAR",
+        ColumnType::Text | ColumnType::Numeric => "VARCHAR",
         ColumnType::List(element) => &format!("{}[]", type_name(element)),
     };
     name.to_owned()
@@ -101,6 +101,7 @@ fn from_text(text: &str, kind: &ColumnType) -> String {
         | ColumnType::Float64
         | ColumnType::Uuid
         | ColumnType::Json
+        | ColumnType::Numeric
         | ColumnType::Text => cast,
     }
 }

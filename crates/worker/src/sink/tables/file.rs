@@ -177,7 +177,7 @@ fn primitive(name: &str, scalar: &ColumnType) -> Result<TypePtr> {
         ColumnType::Bytes => plain(Physical::BYTE_ARRAY),
         ColumnType::Uuid => sixteen_bytes(LogicalType::Uuid),
         ColumnType::Json => logical(Physical::BYTE_ARRAY, LogicalType::Json),
-        ColumnType::Text | ColumnType::List(_) => {
+        ColumnType::Text | ColumnType::Numeric | ColumnType::List(_) => {
             logical(Physical::BYTE_ARRAY, LogicalType::String)
         }
     };

@@ -66,7 +66,7 @@ pub(super) fn single(scalar: &ColumnType, text: &str) -> Option<Datum> {
             serde_json::from_str::<&RawValue>(text).ok()?;
             (!has_lone_surrogate(text)).then(|| text.into())?
         }
-        ColumnType::Text | ColumnType::List(_) => text.into(),
+        ColumnType::Text | ColumnType::Numeric | ColumnType::List(_) => text.into(),
     })
 }
 

@@ -1,5 +1,7 @@
 //! What `verify` needs from the database of a CDC source. Nothing here changes the database.
 
+use std::time::Instant;
+
 use anyhow::Result;
 use async_trait::async_trait;
 
@@ -40,6 +42,7 @@ pub(crate) type Goal = Box<dyn Fn(&str) -> bool + Send>;
 pub(crate) type Visitor<'a> = dyn FnMut(&[Option<&str>]) -> Result<()> + Send + 'a;
 
 pub(crate) const UNREADABLE: &str = "it cannot be read";
+pub(crate) const ALTERED: &str = "it was altered meanwhile";
 pub(crate) const GAVE_WAY: &str = "another session waits for a lock on it";
 
 #[async_trait]
@@ -52,4 +55,11 @@ pub(crate) trait Database: Sync {
     /// Reads all rows at one point in time. If it returns no snapshot, the read saw every change
     /// published before it. Fails rather than block a statement of the application.
     async fn scan(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>>;
+
+    /// Reads each row once, in short reads with pauses, and returns the snapshot of the first. A table
+    /// without a usable key is read as by [`Self::scan`].
+    async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>>;
+
+    /// Tells the running source the result of a comparison.
+    fn compared(&self, table: &str, is_equal: bool, began: Instant);
 }

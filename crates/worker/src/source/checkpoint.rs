@@ -21,6 +21,7 @@ use super::lost_copies::{self, CopyTimes};
 use super::marks::{Check, Marks};
 use super::publisher::Publisher;
 use super::selection::SnapshotMode;
+use super::verdicts::Verdicts;
 use super::{command, history};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
 use crate::connector::Context;
@@ -78,6 +79,7 @@ pub(crate) struct Memory {
     /// The generation of the last saved checkpoint.
     generation: Mutex<Option<Generation>>,
     copies: CopyTimes,
+    pub(crate) verdicts: Verdicts,
 }
 
 impl Memory {

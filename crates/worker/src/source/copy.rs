@@ -7,6 +7,7 @@ use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
 
 use super::command;
+use super::event::CopyId;
 use super::selection::SnapshotMode;
 use crate::connector::Context;
 use crate::status::{CopyProgress, StaleTable};
@@ -33,6 +34,9 @@ pub(crate) struct Pending {
     /// If `None`, the copy starts at the first row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cursor: Option<Cursor>,
+    /// Set once a copy with marks has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<CopyId>,
 }
 
 /// The range of keys that is left. Only the database compares keys, because of collations.
@@ -61,7 +65,13 @@ impl Copies {
         if mode != SnapshotMode::Never || self.pending.contains_key(table) {
             tracing::warn!("{table} is copied again, because {cause}");
             self.request(table);
-        } else if !self.stale.contains_key(table) {
+        } else {
+            self.mark_stale(context, table, cause);
+        }
+    }
+
+    pub(crate) fn mark_stale(&mut self, context: &Context, table: &str, cause: &str) {
+        if !self.stale.contains_key(table) {
             let command = command::copy(context, table);
             context.status.error(&anyhow!(
                 "the records of {table} differ from the table, because {cause}; to copy it again, run `{command}`"
@@ -104,6 +114,11 @@ impl Copies {
 /// The pause before a copy that was already repeated `count` times, so that it cannot flood the topic.
 pub(crate) fn pause_before_repeat(count: u32) -> Duration {
     Duration::from_secs(4_u64.saturating_pow(count)).min(Duration::from_hours(1))
+}
+
+/// Pauses after a read of a scheduled comparison, which so keeps one session busy half of the time at most.
+pub(crate) async fn rest_after(read: Duration) {
+    tokio::time::sleep(read.max(Duration::from_millis(20))).await;
 }
 
 /// The `LIMIT` of the next chunk. It starts low, because the width of the rows is unknown.

@@ -37,6 +37,26 @@ impl Generation {
     }
 }
 
+/// The position and the sequence at which a copy began. They tell it from other copies of its table.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CopyId {
+    pub(crate) position: String,
+    pub(crate) sequence: u64,
+}
+
+/// `metadata.copy`. The end of a copy is a field of its last record, because consumers would take an
+/// event of a new type for a row.
+#[derive(Serialize)]
+pub(crate) struct CopyMark {
+    #[serde(flatten)]
+    id: CopyId,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) end: bool,
+    /// At the end: whether the table's records have a key, which a `truncate` does not show.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keyed: Option<bool>,
+}
+
 /// Where a change is in the database's log. `position` and `sequence` order changes, and are the
 /// same when a change is delivered again.
 #[derive(Serialize)]
@@ -47,6 +67,11 @@ pub(crate) struct Origin {
     pub(crate) transaction_id: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) snapshot: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) copy: Option<CopyMark>,
+    /// The first copy of the changed table has not ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_copy: bool,
     #[serde(skip)]
     pub(crate) timestamp: DateTime<Utc>,
 }
@@ -58,6 +83,8 @@ impl Origin {
             sequence: 0,
             transaction_id: None,
             snapshot: false,
+            copy: None,
+            awaits_copy: false,
             timestamp,
         }
     }
@@ -83,6 +110,8 @@ pub(crate) struct Pass {
     pub(crate) origin: Origin,
     /// Each table begins with a `truncate`, which removes the rows whose deletes readers missed.
     pub(crate) replaces: bool,
+    /// An empty table ends with a `truncate`, if its copy is marked.
+    pub(crate) ends_empty_tables: bool,
 }
 
 impl Pass {
@@ -90,7 +119,17 @@ impl Pass {
         Self {
             origin: Origin::snapshot(position, is_first),
             replaces: !is_first,
+            ends_empty_tables: true,
         }
+    }
+
+    /// Sets the copy that the next records belong to. Without an ID, they are not marked.
+    pub(crate) fn mark(&mut self, id: Option<CopyId>) {
+        self.origin.copy = id.map(|id| CopyMark {
+            id,
+            end: false,
+            keyed: None,
+        });
     }
 
     /// Continues with a chunk that belongs at `position`. The sequence keeps growing, because the

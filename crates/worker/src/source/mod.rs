@@ -16,6 +16,7 @@ mod publisher;
 mod selection;
 mod table;
 mod types;
+mod verdicts;
 mod webhook;
 
 use anyhow::{Result, bail};

@@ -7,7 +7,7 @@ use rivven_protocol::BatchRecord;
 use serde::Serialize;
 
 pub(crate) use super::change::{Cell, Change, Row};
-use super::event::{Event, Origin, Pass};
+use super::event::{CopyId, Event, Origin, Pass};
 use super::publisher::{MAX_RECORD_BYTES, Order, Publisher, Route};
 use super::selection::{Rule, Visibility};
 use super::types::ColumnType;
@@ -112,17 +112,46 @@ impl Table {
             .is_some_and(|column| column.is_key || column.visibility != Visibility::Excluded)
     }
 
+    /// Whether copies have `metadata.copy`. Only on request, because the end can take another record.
+    pub(crate) fn marks_copies(&self) -> bool {
+        self.types.is_some()
+    }
+
     /// Starts a copy. Call it before publishing the table's existing rows.
     pub(crate) async fn begin_copy(
         &self,
         pass: &mut Pass,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<Option<CopyId>> {
+        let id = self.marks_copies().then(|| CopyId {
+            position: pass.origin.position.clone(),
+            sequence: pass.origin.sequence,
+        });
+        pass.mark(id.clone());
         if pass.replaces {
             self.push(&Change::Truncate, &mut pass.origin, publisher)
                 .await?;
         }
-        Ok(())
+        Ok(id)
+    }
+
+    /// Publishes the last record of a copy. If the copy is marked, `None` must mean that the table is empty.
+    pub(crate) async fn end_copy(
+        &self,
+        mut last: Option<Change<'_>>,
+        pass: &mut Pass,
+        publisher: &mut Publisher,
+    ) -> Result<()> {
+        if let Some(mark) = &mut pass.origin.copy {
+            // A reader that gets the end must find all other rows in their partitions.
+            publisher.flush().await?;
+            (mark.end, mark.keyed) = (true, Some(self.has_visible_key()));
+            last = last.or(pass.ends_empty_tables.then_some(Change::Truncate));
+        }
+        match last {
+            Some(change) => self.push(&change, &mut pass.origin, publisher).await,
+            None => Ok(()),
+        }
     }
 
     /// Takes the values that an update lacks from the old row. Returns whether it changes the key.
@@ -190,6 +219,7 @@ impl Table {
             Change::Insert(row) | Change::Update(_, row) => self.absent(row),
             Change::Delete(_) | Change::Truncate => Vec::new(),
         };
+        let has_columns = row.is_some() || origin.copy.as_ref().is_some_and(|mark| mark.end);
         let event = Event {
             kind,
             stream: &self.name,
@@ -199,7 +229,7 @@ impl Table {
             metadata: Metadata {
                 origin,
                 unchanged,
-                columns: row.and(self.types.as_deref()),
+                columns: self.types.as_deref().filter(|_| has_columns),
             },
         };
         // The limit applies while writing, because escapes can make a value six times as long.

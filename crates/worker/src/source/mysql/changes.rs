@@ -16,6 +16,7 @@ use super::server::Position;
 use super::transaction::{Entry, Extent, Transaction};
 use crate::error::{Permanent, permanent};
 use crate::source::event::Origin;
+use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row};
 
 /// A table gets a new ID whenever the server opens it again.
@@ -97,6 +98,7 @@ impl Output<'_> {
             (origin.position, origin.sequence) = (position, 0);
         }
         origin.timestamp = DateTime::from_timestamp(time.into(), 0).unwrap_or_default();
+        origin.awaits_copy = false;
         match rows::action(code) {
             None => self.statement(&entry.effects, origin).await,
             Some(_) if extent.is_undone(entry.index) => Ok(()),
@@ -172,6 +174,11 @@ impl Output<'_> {
         if !layout.table.has_visible_key() {
             self.notes.clean.remove(&layout.name);
         }
+        let state = &self.progress.state;
+        origin.awaits_copy = layout.table.marks_copies()
+            && self.config.snapshot.mode != SnapshotMode::InitialOnly
+            && state.copies.pending.contains_key(&layout.name)
+            && !state.copied.contains(&layout.name);
         for images in rows.changes() {
             let [before, after] = images
                 .map_err(|error| unreadable(name, error))?
@@ -182,6 +189,10 @@ impl Output<'_> {
             let (before, after) = (before?, after?);
             if let Some(window) = self.notes.window(&layout.name) {
                 window.is_changed = true;
+                let result = after.clone().map(Change::Insert);
+                if let Some(change) = result.or_else(|| before.clone().map(Change::Delete)) {
+                    window.newest = Some((mapped.clone(), change));
+                }
                 for row in before.iter().chain(&after) {
                     window.keys.remove(&key(row, layout.key_positions()));
                 }

@@ -14,23 +14,25 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::catalog::NO_SUCH_TABLE;
 use super::changes::key;
+use super::chunk;
 use super::connection::{error_code, in_time};
 use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
 use super::locks::LOCK_TIMEOUT;
 use super::output::{Output, Window, readings};
 use super::piece::Piece;
-use super::select::{self, Order, Select};
+use super::select::{Order, Select};
 use super::server::{self};
 use super::stream::{Stopping, Stream};
-use crate::source::copy::{CHUNK_BYTES, ChunkRows, Cursor};
+use crate::source::copy::ChunkRows;
 use crate::source::event::Pass;
-use crate::source::table::{Cell, Change, Row};
+use crate::source::selection::SnapshotMode;
+use crate::source::table::{Change, Row, Table};
 
 const DEADLOCK: u16 = 1213;
 /// The schema, a column or the index is missing, or the table is newer than the snapshot.
@@ -47,20 +49,16 @@ pub(super) struct Copier {
     saved_at: Option<Instant>,
 }
 
-/// The rows of one query.
-struct Chunk {
-    rows: Vec<Row<'static>>,
-    /// `None` if no row is left.
-    cursor: Option<Cursor>,
-}
-
 impl Copier {
     pub(super) async fn open(output: &Output<'_>) -> Result<Self> {
         Ok(Self {
             connection: connect(output).await?,
             // The sequence starts at the current time, so it sorts after all earlier records at a
             // position.
-            pass: Pass::new(String::new(), false),
+            pass: Pass {
+                ends_empty_tables: output.config.snapshot.mode != SnapshotMode::InitialOnly,
+                ..Pass::new(String::new(), false)
+            },
             limit: ChunkRows::default(),
             piece: Piece::default(),
             saved_at: None,
@@ -145,6 +143,28 @@ impl Copier {
         Ok(Outcome::WaitsFor(what))
     }
 
+    /// If changes have replaced all rows of the last chunk, the newest of them is repeated to mark the end.
+    /// Reading again would never end on a table whose only row changes all the time.
+    async fn end(
+        &mut self,
+        output: &mut Output<'_>,
+        table: &Table,
+        last: Option<Row<'_>>,
+        window: Window,
+    ) -> Result<()> {
+        let (pass, publisher) = (&mut self.pass, &mut output.publisher);
+        if last.is_none()
+            && pass.origin.copy.is_some()
+            && let Some((mapped, change)) = window.newest
+            && let Some(layout) = &mapped.layout
+        {
+            return layout.table.end_copy(Some(change), pass, publisher).await;
+        }
+        table
+            .end_copy(last.map(Change::Insert), pass, publisher)
+            .await
+    }
+
     async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome> {
         let output = &mut stream.output;
         if output
@@ -192,10 +212,26 @@ impl Copier {
         if !stream.settle(&mut self.connection).await? {
             return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
         }
-        let Some(chunk) = in_time(self.read(&select, &order, cursor)).await? else {
+        let read = chunk::read(
+            &mut self.connection,
+            &mut self.limit,
+            &select,
+            &order,
+            cursor,
+        );
+        let Some(mut chunk) = in_time(read).await? else {
             stream.output.invalidate(name, "its key has changed");
             return Ok(Outcome::Progress);
         };
+        let (count, is_last) = (chunk.rows.len() as u64, chunk.cursor.is_none());
+        let pending = stream.output.progress.state.copies.pending.get(name);
+        self.pass.mark(pending.and_then(|copy| copy.id.clone()));
+        if count == 0 && self.pass.origin.copy.is_some() {
+            // The end needs a row. Any one can be published twice, because it has a key.
+            chunk
+                .rows
+                .extend(in_time(chunk::any_row(&mut self.connection, &select)).await?);
+        }
         let end = in_time(server::log_end(&mut self.connection)).await?;
         stream.output.notes.window = Some(Window {
             table: name.to_owned(),
@@ -208,19 +244,24 @@ impl Copier {
             return Ok(Outcome::Progress);
         };
         move_to_stream(output, &mut self.pass);
-        let count = chunk.rows.len() as u64;
-        for row in chunk.rows {
-            if !window.is_changed || window.keys.contains(&key(&row, &positions)) {
-                table
-                    .publish(
-                        Change::Insert(row),
-                        &mut self.pass.origin,
-                        &mut output.publisher,
-                    )
-                    .await?;
-            }
+        if window.is_changed {
+            chunk
+                .rows
+                .retain(|row| window.keys.contains(&key(row, &positions)));
         }
-        let is_last = chunk.cursor.is_none();
+        let last = chunk.rows.pop_if(|_| is_last);
+        for row in chunk.rows {
+            table
+                .publish(
+                    Change::Insert(row),
+                    &mut self.pass.origin,
+                    &mut output.publisher,
+                )
+                .await?;
+        }
+        if is_last {
+            self.end(output, &table, last, window).await?;
+        }
         if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
             copy.rows += count;
             copy.cursor = chunk.cursor;
@@ -229,58 +270,6 @@ impl Copier {
             finish(output, name);
         }
         Ok(Outcome::Progress)
-    }
-
-    /// Reads all rows before any is published, so that a slow broker does not keep the query open.
-    /// Returns `None` if the cursor does not fit the key.
-    async fn read(
-        &mut self,
-        select: &Select,
-        order: &Order,
-        cursor: Option<Cursor>,
-    ) -> Result<Option<Chunk>> {
-        let mut chunk = Chunk {
-            rows: Vec::new(),
-            cursor: None,
-        };
-        let mut cursor = match cursor {
-            Some(cursor) => cursor,
-            None => match self
-                .connection
-                .query_first::<mysql_async::Row, _>(select.last_key(order))
-                .await?
-            {
-                Some(row) => Cursor {
-                    after: Vec::new(),
-                    last: select::key(row.unwrap())?,
-                },
-                None => return Ok(Some(chunk)),
-            },
-        };
-        let Some(sql) = select.chunk(order, &cursor.after, &cursor.last, self.limit.0) else {
-            // Without a saved cursor, the key was just read, so a retry would fail in the same way.
-            return (!cursor.after.is_empty())
-                .then_some(None)
-                .context("its key is unreadable: report this bug");
-        };
-        let statement = self.connection.prep(sql).await?;
-        let (mut result, mut bytes) = (self.connection.exec_iter(&statement, ()).await?, 0);
-        while bytes < CHUNK_BYTES
-            && let Some(row) = result.next().await?
-        {
-            let cells;
-            (cells, cursor.after) = select.cells_and_key(row)?;
-            let size = |cell: &Cell<'_>| size_of::<Cell<'_>>() + cell.text().map_or(0, str::len);
-            bytes += cells.iter().map(size).sum::<usize>();
-            chunk.rows.push(cells);
-        }
-        result.drop_result().await?;
-        self.connection.close(statement).await?;
-        if bytes >= CHUNK_BYTES || chunk.rows.len() == self.limit.0 {
-            chunk.cursor = Some(cursor);
-        }
-        self.limit.adapt(chunk.rows.len(), bytes);
-        Ok(Some(chunk))
     }
 }
 

@@ -40,18 +40,32 @@ pub(super) async fn begin(
     pass: &mut Pass,
 ) -> Result<()> {
     let copies = &mut output.progress.state.copies;
+    let mut id = copies.pending.get(name).and_then(|copy| copy.id.clone());
     copies.request(name);
     // Clear this now: by the end of the copy, the table may be stale for a new reason.
     copies.stale.remove(name);
     output.progress.state.repairs.remove(name);
-    if !output.notes.clean.contains(name) {
+    pass.replaces = !output.notes.clean.contains(name);
+    if pass.replaces {
         // Save first, so that a worker killed after the `truncate` still copies the table.
         output.save().await?;
         output.progress.note_copy(name);
+    }
+    // A copy that has to wait for its first chunk comes here again.
+    if pass.replaces || id.is_none() {
         move_to_stream(output, pass);
-        table.begin_copy(pass, &mut output.publisher).await?;
+        id = table.begin_copy(pass, &mut output.publisher).await?;
         output.notes.clean.insert(name.to_owned());
     }
+    pass.mark(id.clone());
+    output
+        .progress
+        .state
+        .copies
+        .pending
+        .entry(name.to_owned())
+        .or_default()
+        .id = id;
     Ok(())
 }
 

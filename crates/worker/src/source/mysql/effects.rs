@@ -167,7 +167,7 @@ impl Output<'_> {
             .await?;
         if let Some(window) = self.notes.window(&rule.name()) {
             window.keys.clear();
-            window.is_changed = true;
+            (window.is_changed, window.newest) = (true, None);
         }
         self.progress.state.copies.stale.remove(&rule.name());
         Ok(())
@@ -188,7 +188,12 @@ impl Output<'_> {
         }
         let may_copy = self.config.snapshot.mode != SnapshotMode::Never;
         if is_captured && may_copy && !state.copies.pending.contains_key(&table) {
-            state.copied.insert(table);
+            if self.config.include_types && !state.copied.contains(&table) {
+                // Only a copy tells readers the columns of an empty table, and that they have all of it.
+                state.copies.request(&table);
+            } else {
+                state.copied.insert(table);
+            }
         }
     }
 

@@ -7,6 +7,7 @@ mod binlog;
 mod captured;
 mod catalog;
 mod changes;
+mod chunk;
 mod config;
 mod connection;
 mod copy;
@@ -198,6 +199,7 @@ impl Mysql {
             catalog,
             publisher,
             progress,
+            verdicts: &self.memory.verdicts,
             notes: Notes::default(),
         };
         output

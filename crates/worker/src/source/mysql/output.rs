@@ -21,6 +21,8 @@ use crate::connector::Context;
 use crate::source::command;
 use crate::source::publisher::Publisher;
 use crate::source::selection::{Rule, SnapshotMode};
+use crate::source::table::Change;
+use crate::source::verdicts::{self, Verdicts};
 use crate::status::StaleTable;
 
 /// Limits the copies caused by a session that keeps writing without logging rows.
@@ -35,6 +37,7 @@ pub(super) struct Output<'a> {
     pub(super) catalog: Catalog,
     pub(super) publisher: Publisher,
     pub(super) progress: Progress<'a>,
+    pub(super) verdicts: &'a Verdicts,
     pub(super) notes: Notes,
 }
 
@@ -67,6 +70,8 @@ pub(super) struct Window {
     /// The keys of the rows that were read and have not changed in the log since.
     pub(super) keys: HashSet<Vec<Option<String>>>,
     pub(super) is_changed: bool,
+    /// The result of the last change, unless that was a `TRUNCATE`.
+    pub(super) newest: Option<(Arc<Mapped>, Change<'static>)>,
     /// The rows are obsolete, because the copy has restarted or the table was dropped.
     pub(super) is_void: bool,
 }
@@ -115,6 +120,7 @@ impl Output<'_> {
 
     /// Handles a table whose rows were added or removed without row events in the log.
     pub(super) fn invalidate(&mut self, table: &str, cause: &str) {
+        self.verdicts.note_doubt(table);
         self.notes.reset(table);
         let copies = &mut self.progress.state.copies;
         copies.invalidate(self.context, self.config.snapshot.mode, table, cause);
@@ -150,6 +156,7 @@ impl Output<'_> {
 
     /// Reports a table as possibly stale, and copies it only later, because the cause is likely to recur.
     pub(super) fn doubt(&mut self, table: &str, cause: &str) {
+        self.verdicts.note_doubt(table);
         self.notes.clean.remove(table);
         if let Some(window) = self.notes.window(table) {
             window.is_changed = true;
@@ -278,6 +285,19 @@ impl Output<'_> {
         Ok(())
     }
 
+    fn apply_verdicts(&mut self) {
+        let state = &mut self.progress.state;
+        // A comparison also reads the hidden tables, whose copy would publish excluded rows.
+        let is_captured =
+            |table: &str| self.catalog.tables.contains_key(table) && !state.hidden.contains(table);
+        for table in self
+            .verdicts
+            .apply(self.context, &mut state.copies, is_captured)
+        {
+            self.invalidate(&table, verdicts::DIFFERS);
+        }
+    }
+
     /// Runs the periodic tasks, every few seconds.
     pub(super) async fn tick(&mut self) -> Result<()> {
         if self.progress.take_due() {
@@ -287,6 +307,7 @@ impl Output<'_> {
                 return Err(error);
             }
             self.take_requests().await?;
+            self.apply_verdicts();
             self.begin_due_repairs();
             self.progress.save_if_behind(&mut self.publisher).await?;
             self.report();

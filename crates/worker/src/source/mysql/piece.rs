@@ -247,17 +247,16 @@ async fn rows(
     output.notes.current.1 = None;
     output.flush().await?;
     move_to_stream(output, pass);
+    let mut last = None;
     while let Some(row) = in_time(async { Ok(result.next().await?) }).await? {
         if output.context.stop.is_cancelled() {
             return Err(Stopping.into());
         }
-        table
-            .publish(
-                Change::Insert(select.cells(row)?),
-                &mut pass.origin,
-                &mut output.publisher,
-            )
-            .await?;
+        if let Some(change) = last.replace(Change::Insert(select.cells(row)?)) {
+            table
+                .publish(change, &mut pass.origin, &mut output.publisher)
+                .await?;
+        }
         if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
             copy.rows += 1;
         }
@@ -265,5 +264,6 @@ async fn rows(
             copy.rows += 1;
         }
     }
+    table.end_copy(last, pass, &mut output.publisher).await?;
     Ok(true)
 }

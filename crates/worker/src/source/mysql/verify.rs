@@ -10,17 +10,44 @@ use mysql_async::prelude::Queryable;
 use super::Mysql;
 use super::captured::{Captured, sql_name};
 use super::catalog::Catalog;
+use super::chunk;
 use super::connection::{connect, in_time};
 use super::locks::wait_for_ddl;
 use super::output::readings;
-use super::select::Select;
+use super::select::{Order, Select};
 use super::server::{self, Position, Server};
 use super::visibility;
-use crate::database::{Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::source::copy::{ChunkRows, rest_after};
 use crate::source::selection::Visibility;
+use crate::source::table::Row;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-const ALTERED: &str = "it was altered meanwhile";
+
+impl Mysql {
+    /// Opens a session that sees every change that the source has published.
+    async fn open_reader(&self, table: &Table) -> Result<(Conn, Server, Captured)> {
+        let mut reader = connect(&self.config).await?;
+        let server = Server::inspect(&mut reader).await?;
+        // The server's default may show uncommitted rows, or lock the rows that are read.
+        let settings = "SET lock_wait_timeout = 1; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY";
+        reader.query_drop(settings).await?;
+        let mut names = readings(&table.name).filter(|name| sql_name(name) == table.sql_name);
+        let rule = names.find_map(|name| self.filter.rule(&name));
+        let captured = Captured::load(&mut reader, &server, rule.context(ALTERED)?, false).await;
+        let captured = captured.context(UNREADABLE)?.context(ALTERED)?;
+
+        // The source can publish a commit before queries see it.
+        let started = Instant::now();
+        while !visibility::settle(&mut reader, &server).await? {
+            ensure!(
+                started.elapsed() < SETTLE_TIMEOUT,
+                "commits do not finish, as when they wait for a replica"
+            );
+        }
+        Ok((reader, server, captured))
+    }
+}
 
 #[async_trait]
 impl Database for Mysql {
@@ -60,25 +87,8 @@ impl Database for Mysql {
     }
 
     async fn scan(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {
-        let mut reader = connect(&self.config).await?;
+        let (mut reader, server, captured) = self.open_reader(table).await?;
         let mut watcher = connect(&self.config).await?;
-        let server = Server::inspect(&mut reader).await?;
-        // The server's default may show uncommitted rows, or lock the rows that are read.
-        let settings = "SET lock_wait_timeout = 1; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY";
-        reader.query_drop(settings).await?;
-        let mut names = readings(&table.name).filter(|name| sql_name(name) == table.sql_name);
-        let rule = names.find_map(|name| self.filter.rule(&name));
-        let captured = Captured::load(&mut reader, &server, rule.context(ALTERED)?, false).await;
-        let captured = captured.context(UNREADABLE)?.context(ALTERED)?;
-
-        // The source can publish a commit before queries see it.
-        let started = Instant::now();
-        while !visibility::settle(&mut reader, &server).await? {
-            ensure!(
-                started.elapsed() < SETTLE_TIMEOUT,
-                "commits do not finish, as when they wait for a replica"
-            );
-        }
         let id = reader.id();
         tokio::select! {
             result = read(&mut reader, &captured, table, visit) => result?,
@@ -92,6 +102,40 @@ impl Database for Mysql {
         reader.disconnect().await?;
         Ok(None)
     }
+
+    async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {
+        let (mut reader, _, captured) = self.open_reader(table).await?;
+        let layout = captured.table(table.topic.clone(), false)?;
+        let Some(index) = captured.index.as_ref().filter(|_| layout.has_visible_key()) else {
+            reader.disconnect().await?;
+            return self.scan(table, visit).await;
+        };
+        let (select, order) = (
+            Select::new(&captured, &layout),
+            Order::new(&captured, index),
+        );
+        let indexes = indexes(&captured, table)?;
+        let (mut cursor, mut limit) = (None, ChunkRows::default());
+        loop {
+            let started = Instant::now();
+            let read = chunk::read(&mut reader, &mut limit, &select, &order, cursor);
+            let chunk = in_time(read).await.context(UNREADABLE)?.context(ALTERED)?;
+            for row in &chunk.rows {
+                visit(&values(row, &indexes))?;
+            }
+            cursor = chunk.cursor;
+            if cursor.is_none() {
+                break;
+            }
+            rest_after(started.elapsed()).await;
+        }
+        reader.disconnect().await?;
+        Ok(None)
+    }
+
+    fn compared(&self, table: &str, is_equal: bool, began: Instant) {
+        self.memory.verdicts.add(table, is_equal, began);
+    }
 }
 
 async fn read(
@@ -100,19 +144,26 @@ async fn read(
     table: &Table,
     visit: &mut Visitor<'_>,
 ) -> Result<()> {
-    let names = captured.names();
-    let index = |column| names.iter().position(|name| name == column);
-    let indexes: Option<Vec<_>> = table.columns.iter().map(index).collect();
-    let indexes = indexes.context(ALTERED)?;
+    let indexes = indexes(captured, table)?;
     let select = Select::new(captured, &captured.table(table.topic.clone(), false)?);
     let mut rows = reader
         .exec_iter(select.all(), ())
         .await
         .context(UNREADABLE)?;
     while let Some(row) = in_time(async { rows.next().await.context(UNREADABLE) }).await? {
-        let cells = select.cells(row)?;
-        let values: Vec<_> = indexes.iter().map(|index| cells[*index].text()).collect();
-        visit(&values)?;
+        visit(&values(&select.cells(row)?, &indexes))?;
     }
     Ok(())
+}
+
+/// Where the compared columns are in a row.
+fn indexes(captured: &Captured, table: &Table) -> Result<Vec<usize>> {
+    let names = captured.names();
+    let index = |column| names.iter().position(|name| name == column);
+    let indexes: Option<Vec<_>> = table.columns.iter().map(index).collect();
+    indexes.context(ALTERED)
+}
+
+fn values<'a>(row: &'a Row<'_>, indexes: &[usize]) -> Vec<Option<&'a str>> {
+    indexes.iter().map(|index| row[*index].text()).collect()
 }

@@ -269,6 +269,10 @@ impl<'a> Changes<'a> {
             _ => None,
         };
         let origin = &mut transaction.origin;
+        let state = &tables.progress.current.state;
+        origin.awaits_copy = table.marks_copies()
+            && !state.copied.contains(&oid)
+            && state.copies.pending.contains_key(name);
         table.publish(change, origin, publisher).await?;
         match successor {
             Some(Some(row)) => {

@@ -48,6 +48,8 @@ pub(crate) struct Request<'a> {
     pub(crate) table: &'a Captured,
     pub(crate) cursor: Option<&'a Cursor>,
     pub(crate) limit: &'a mut ChunkRows,
+    /// The last chunk needs a row to mark the end with, unless the table is empty.
+    pub(crate) is_marked: bool,
     /// Transactions that must have ended.
     pub(crate) after: &'a [u32],
     /// An exported snapshot, instead of a new one.
@@ -118,7 +120,17 @@ async fn read_in_transaction(
     });
     let sql = format!("SELECT {columns} {from}{}", range.unwrap_or_default());
     connection.start(&sql).await?;
-    let (rows, bytes) = reading::next_rows(connection).await?;
+    let (mut rows, bytes) = reading::next_rows(connection).await?;
+    let is_exhausted = rows.is_empty();
+    if is_exhausted && request.is_marked {
+        // The remaining rows were deleted. Any other one can be published twice, because it has a key.
+        connection
+            .start(&format!("SELECT {columns} {from} LIMIT 1"))
+            .await?;
+        while let Some(row) = connection.next_row().await? {
+            rows.push(row);
+        }
+    }
     let is_cut = bytes > CHUNK_BYTES;
     // The lock came after the snapshot. A table that was rewritten in between looks empty.
     if !is_cut && !is_current(connection, description).await? {
@@ -133,6 +145,7 @@ async fn read_in_transaction(
         }),
         _ => None,
     };
+    let cursor = cursor.filter(|cursor| !is_exhausted && cursor.after != cursor.last);
     request.limit.adapt(rows.len(), bytes);
     Ok(Read::Chunk(Box::new(Chunk {
         snapshot,
@@ -144,6 +157,12 @@ async fn read_in_transaction(
 }
 
 impl Chunk {
+    fn insert<'a>(&self, row: &'a DataRowBody) -> Result<Change<'a>> {
+        let mut row = cells(row)?;
+        row.truncate(self.table.width());
+        Ok(Change::Insert(row))
+    }
+
     /// Publishes the chunk and calls `on_row` for each row. Returns false if the worker stops before
     /// all rows are published.
     pub(crate) async fn publish(
@@ -153,19 +172,30 @@ impl Chunk {
         publisher: &mut Publisher,
         mut on_row: impl FnMut(),
     ) -> Result<bool> {
+        // Held back, because it may be the last row of the copy.
+        let mut last = None;
         loop {
             for row in std::mem::take(&mut self.rows) {
                 if self.rest.is_some() && context.stop.is_cancelled() {
                     return Ok(false);
                 }
-                let mut row = cells(&row)?;
-                row.truncate(self.table.width());
-                self.table
-                    .publish(Change::Insert(row), &mut pass.origin, publisher)
-                    .await?;
+                let due = if self.cursor.is_none() {
+                    last.replace(row)
+                } else {
+                    Some(row)
+                };
+                if let Some(row) = due {
+                    self.table
+                        .publish(self.insert(&row)?, &mut pass.origin, publisher)
+                        .await?;
+                }
                 on_row();
             }
             let Some(piece) = &mut self.rest else {
+                if self.cursor.is_none() {
+                    let last = last.as_ref().map(|row| self.insert(row)).transpose()?;
+                    self.table.end_copy(last, pass, publisher).await?;
+                }
                 return Ok(true);
             };
             let result = piece.next(config).await;
@@ -217,7 +247,10 @@ pub(crate) fn from(table: &Description) -> String {
 }
 
 /// `None` if the table has no rows.
-async fn last_key(connection: &mut Connection, table: &Description) -> Result<Option<Vec<String>>> {
+pub(crate) async fn last_key(
+    connection: &mut Connection,
+    table: &Description,
+) -> Result<Option<Vec<String>>> {
     let (key, order) = (key_list(table, ""), key_list(table, " USING >"));
     let sql = format!("SELECT {key} {} ORDER BY {order} LIMIT 1", from(table));
     Ok(Some(connection.execute(&sql).await?).filter(|key| !key.is_empty()))
@@ -225,7 +258,12 @@ async fn last_key(connection: &mut Connection, table: &Description) -> Result<Op
 
 /// `USING` sorts with the operator that also compares. A type whose operators are not on the search
 /// path would otherwise be sorted in one order and compared in another.
-fn range(table: &Description, after: Option<&[String]>, last: &[String], limit: usize) -> String {
+pub(crate) fn range(
+    table: &Description,
+    after: Option<&[String]>,
+    last: &[String],
+    limit: usize,
+) -> String {
     let after = after.map(|after| compare_key(table, ">", after));
     format!(
         "{}{} ORDER BY {} LIMIT {limit}",

@@ -218,8 +218,9 @@ impl Copier {
             if self.pass.replaces {
                 tables.progress.store.note_copy(&name);
             }
-            chunk.table.begin_copy(&mut self.pass, publisher).await?;
+            pending.id = chunk.table.begin_copy(&mut self.pass, publisher).await?;
         }
+        self.pass.mark(pending.id.clone());
         let count = || {
             pending.rows += 1;
             if let Some(copy) = &mut context.status.lock().copy {
@@ -316,6 +317,7 @@ impl Job {
                 table: &tables.captured[&self.name],
                 cursor: pending.and_then(|pending| pending.cursor.as_ref()),
                 limit: &mut self.limit,
+                is_marked: pending.is_some_and(|pending| pending.id.is_some()),
                 after: &self.required,
                 shared_snapshot: None,
             };

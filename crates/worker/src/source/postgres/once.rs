@@ -34,6 +34,7 @@ pub(crate) async fn copy(
     let end = Snapshot::take(&mut holder).await?.flushed;
     // Use the sequence of a repeated copy, because an earlier run may have had the same position.
     let mut pass = Pass::new(Lsn(end.0.saturating_sub(1)).to_string(), false);
+    (pass.replaces, pass.ends_empty_tables) = (false, false);
     let mut session = Lazy::default();
     context.status.set(State::Running);
     for (index, table) in tables.iter().enumerate() {
@@ -58,11 +59,15 @@ pub(crate) async fn copy(
                 table,
                 cursor: cursor.as_ref(),
                 limit: &mut limit,
+                is_marked: config.include_types,
                 after: &[],
                 shared_snapshot: Some(&shared),
             };
             match chunk::read(&mut session, config, request).await? {
                 Read::Chunk(mut chunk) => {
+                    if cursor.is_none() {
+                        chunk.table.begin_copy(&mut pass, publisher).await?;
+                    }
                     let result =
                         chunk.publish((context, config), &mut pass, publisher, || report(1, None));
                     if !result

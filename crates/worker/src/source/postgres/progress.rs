@@ -52,7 +52,7 @@ impl Shared {
 
 pub(crate) struct Progress<'a> {
     pub(crate) store: Checkpoints<'a, State>,
-    shared: &'a Shared,
+    pub(crate) shared: &'a Shared,
     window: Window,
     pub(crate) current: Checkpoint<State>,
     /// Every transaction before this position has been pushed to the publisher.

@@ -13,6 +13,7 @@ use crate::connector::Context;
 use crate::source::copy::Copies;
 use crate::source::publisher::Publisher;
 use crate::source::selection::{Rule, SnapshotMode};
+use crate::source::verdicts;
 use crate::status::StaleTable;
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
@@ -207,6 +208,7 @@ impl<'a> Tables<'a> {
     /// Handles a table whose rows were added or removed without a change that the source could publish.
     pub(crate) fn invalidate(&mut self, name: &str, cause: &str) {
         let (context, mode) = (self.context, self.config.snapshot.mode);
+        self.progress.shared.memory.verdicts.note_doubt(name);
         self.copies().invalidate(context, mode, name, cause);
         self.restart(name);
     }
@@ -216,8 +218,21 @@ impl<'a> Tables<'a> {
         self.restarted.insert(name.to_owned());
     }
 
-    /// Schedules the copies that the user has requested.
+    /// Schedules the copies that the user or a comparison has requested.
     pub(crate) async fn take_requests(&mut self) -> Result<()> {
+        let (memory, state) = (
+            &self.progress.shared.memory,
+            &mut self.progress.current.state,
+        );
+        // A table with a problem is copied when that ends.
+        let is_captured =
+            |name: &str| self.captured.contains_key(name) && !self.problems.contains_key(name);
+        for name in memory
+            .verdicts
+            .apply(self.context, &mut state.copies, is_captured)
+        {
+            self.invalidate(&name, verdicts::DIFFERS);
+        }
         for name in self.progress.store.take_lost_copies() {
             if self.baselines.contains_key(&name) {
                 self.request(&name);

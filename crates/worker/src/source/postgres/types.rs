@@ -64,7 +64,7 @@ fn built_in(oid: u32, modifier: i32) -> Option<ColumnType> {
         1114 => ColumnType::Timestamp,
         1184 => ColumnType::Timestamptz,
         // A negative scale comes out larger than any precision.
-        1700 => u32::try_from(modifier.saturating_sub(4)).map_or(ColumnType::Text, |bits| {
+        1700 => u32::try_from(modifier.saturating_sub(4)).map_or(ColumnType::Numeric, |bits| {
             ColumnType::decimal(bits >> 16, bits & 0xFFFF)
         }),
         2950 => ColumnType::Uuid,

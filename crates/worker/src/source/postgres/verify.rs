@@ -1,15 +1,20 @@
 //! Reads the captured tables for `verify`.
 
-use anyhow::{Context, Result, bail};
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
-use postgres_protocol::escape::escape_identifier;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::Postgres;
 use super::catalog::{self, Captured};
 use super::connection::{Connection, Purpose, cells};
+use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
 use super::pgoutput::Lsn;
-use crate::database::{Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use super::{chunk, reading, snapshot};
+use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::source::copy::{ChunkRows, rest_after};
 use crate::source::selection::Visibility;
 use crate::source::table::Cell;
 
@@ -86,6 +91,36 @@ impl Database for Postgres {
         watcher.close().await?;
         Ok(Some(snapshot))
     }
+
+    async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {
+        let position = |name| table.columns.iter().position(|it| it == name);
+        let key: Option<Vec<_>> = table.key.iter().map(position).collect();
+        let Some(key) = key.filter(|key| !key.is_empty()) else {
+            return self.scan(table, visit).await;
+        };
+        let mut reader = Connection::open(&self.config, Purpose::Queries).await?;
+        reader.execute("SET lock_timeout = '1s'").await?;
+        let name = escape_literal(table.sql_name.trim_start_matches("ONLY "));
+        let described = describe(
+            &mut reader,
+            &self.config,
+            &format!("c.oid = to_regclass({name})"),
+        )
+        .await;
+        let description = described
+            .context(UNREADABLE)?
+            .pop()
+            .filter(|it| it.key == table.key)
+            .context(ALTERED)?;
+        let first = snapshot::Snapshot::take(&mut reader).await?;
+        read_in_chunks(&mut reader, (table, &description), &key, visit).await?;
+        reader.close().await?;
+        Ok(Some(for_records(&first)))
+    }
+
+    fn compared(&self, table: &str, is_equal: bool, began: Instant) {
+        self.shared.memory.verdicts.add(table, is_equal, began);
+    }
 }
 
 async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -> Result<Snapshot> {
@@ -94,25 +129,15 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
         "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ;
         SET LOCAL lock_timeout = '1s';
         SET LOCAL max_parallel_workers_per_gather = 0;
-        LOCK {} IN ACCESS SHARE MODE;
-        SELECT pg_snapshot_xmax(pg_current_snapshot())
-        UNION ALL SELECT pg_snapshot_xip(pg_current_snapshot())",
+        LOCK {} IN ACCESS SHARE MODE",
         table.sql_name
     );
-    let ids = reader.execute(&begin).await.context(UNREADABLE)?;
-    // Records have the lower half of an ID.
-    let lower = |id: &String| Ok(u32::try_from(id.parse::<u64>()? & 0xFFFF_FFFF)?);
-    let ids = ids.iter().map(lower).collect::<Result<Vec<_>>>()?;
-    let (next, running) = ids.split_first().context(UNEXPECTED)?;
-    let list: Vec<_> = table
-        .columns
-        .iter()
-        .map(|it| escape_identifier(it))
-        .collect();
+    reader.execute(&begin).await.context(UNREADABLE)?;
+    let snapshot = snapshot::Snapshot::take(reader).await?;
     let filter = table.row_filter.as_deref().unwrap_or("true");
     let query = format!(
         "SELECT {} FROM {} WHERE {filter}",
-        list.join(", "),
+        column_list(table),
         table.sql_name
     );
     reader.start(&query).await?;
@@ -120,8 +145,62 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
         visit(&cells(&row)?.iter().map(Cell::text).collect::<Vec<_>>())?;
     }
     reader.execute("COMMIT").await?;
-    Ok(Snapshot {
-        next: *next,
-        running: running.to_vec(),
-    })
+    Ok(for_records(&snapshot))
+}
+
+/// `key` has the positions of the key in the table's columns.
+async fn read_in_chunks(
+    reader: &mut Connection,
+    (table, description): (&Table, &Description),
+    key: &[usize],
+    visit: &mut Visitor<'_>,
+) -> Result<()> {
+    let Some(last) = chunk::last_key(reader, description)
+        .await
+        .context(UNREADABLE)?
+    else {
+        return Ok(());
+    };
+    let select = format!("SELECT {} {}", column_list(table), chunk::from(description));
+    let (mut after, mut limit) = (None::<Vec<String>>, ChunkRows::default());
+    loop {
+        let (started, mut rows, mut bytes) = (Instant::now(), 0, 0);
+        let range = chunk::range(description, after.take().as_deref(), &last, limit.0);
+        reading::begin(reader, None).await?;
+        reader.start(&format!("{select}{range}")).await?;
+        while let Some(row) = reader.next_row().await.context(UNREADABLE)? {
+            (rows, bytes) = (rows + 1, bytes + row.buffer().len());
+            let cells = cells(&row)?;
+            let values: Vec<_> = cells.iter().map(Cell::text).collect();
+            visit(&values)?;
+            if rows == limit.0 {
+                let texts = key.iter().map(|index| values[*index].map(str::to_owned));
+                after = Some(texts.collect::<Option<_>>().context(UNREADABLE)?);
+            }
+        }
+        // A table that was rewritten between the snapshot and the lock looks empty.
+        ensure!(reading::is_current(reader, description).await?, ALTERED);
+        reader.execute("ROLLBACK").await?;
+        if after.is_none() {
+            return Ok(());
+        }
+        limit.adapt(rows, bytes);
+        rest_after(started.elapsed()).await;
+    }
+}
+
+fn column_list(table: &Table) -> String {
+    let names = table.columns.iter().map(|it| escape_identifier(it));
+    names.collect::<Vec<_>>().join(", ")
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "records have the lower half of an ID"
+)]
+fn for_records(snapshot: &snapshot::Snapshot) -> Snapshot {
+    Snapshot {
+        next: snapshot.next as u32,
+        running: snapshot.open.iter().map(|id| *id as u32).collect(),
+    }
 }

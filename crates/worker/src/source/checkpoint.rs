@@ -17,10 +17,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::event::Generation;
-use super::lost_copies::{self, CopyTimes};
+use super::lost_copies::CopyTimes;
 use super::marks::{Check, Marks};
 use super::publisher::Publisher;
 use super::selection::SnapshotMode;
+use super::tail::Tail;
 use super::verdicts::Verdicts;
 use super::{command, history};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
@@ -103,6 +104,7 @@ pub(crate) struct Source {
     pub(crate) mode: SnapshotMode,
     /// The topics that it writes to.
     pub(crate) topics: BTreeSet<String>,
+    pub(crate) tables: BTreeSet<String>,
     pub(crate) traces: Traces,
 }
 
@@ -135,8 +137,8 @@ pub(crate) struct Checkpoints<'a, T> {
     requests_end: u64,
     /// The attachment of the next checkpoint, and its offset if the broker has it.
     attachment: Option<(Bytes, Option<u64>)>,
-    /// The tables whose copy began after the checkpoint at which the source has resumed.
-    lost_copies: BTreeSet<String>,
+    /// What followed the checkpoint at which the source has resumed.
+    pub(crate) tail: Tail,
     due: Instant,
 }
 
@@ -212,18 +214,19 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             saved: None,
             requests_end: 0,
             attachment: None,
-            lost_copies: BTreeSet::new(),
+            tail: Tail::default(),
             due: Instant::now() + FIRST_INTERVAL,
         })
     }
 
     /// Decides where the source starts. Fails if changes are missing and starting over is not allowed.
-    /// `fit` is also told whether the broker's volume was rebuilt right after the checkpoint.
+    /// `fit` is also told whether the broker's volume was rebuilt right after the checkpoint. If it
+    /// accepts one, it is asked again with the records that followed.
     pub(crate) async fn start(
         &mut self,
         source: &Source,
         publisher: &mut Publisher,
-        fit: impl Fn(&Checkpoint<T>, bool) -> Fit,
+        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
     ) -> Result<Start<T>> {
         let bounds = self.broker.bounds(&self.partition).await?;
         let (found, is_allowed, others) = self.search(bounds.clone(), source, fit).await?;
@@ -275,7 +278,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         &mut self,
         mut offsets: Range<u64>,
         source: &Source,
-        fit: impl Fn(&Checkpoint<T>, bool) -> Fit,
+        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
     ) -> Result<(Found<T>, bool, u64)> {
         let mut others = 0;
         let (mut is_allowed, mut is_rebuilt, mut lost) = (false, false, None);
@@ -306,7 +309,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             if Some(checkpoint.generation) < self.memory.get() {
                 break Found::Loss("the broker has lost the last copy".to_owned());
             }
-            match (fit(&checkpoint, is_rebuilt), &lost) {
+            match (fit(&checkpoint, is_rebuilt, &Tail::default()), &lost) {
                 (Fit::Yes, _) => {}
                 (Fit::StartingOver, _) => break Found::StartingOver,
                 (Fit::No(reason), None) => break Found::Loss(reason),
@@ -325,10 +328,15 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             }
             // The checkpoint that announced the first copy may be among the lost ones.
             checkpoint.is_new &= !is_rebuilt;
-            let (topics, marks) = (&source.topics, &checkpoint.marks);
-            self.lost_copies =
-                lost_copies::in_topics(&mut self.broker, topics, marks, record.timestamp).await?;
-            self.lost_copies
+            let own = (&source.topics, &source.tables);
+            let tail =
+                Tail::read(&mut self.broker, own, &checkpoint.marks, record.timestamp).await?;
+            if let Fit::No(reason) = fit(&checkpoint, is_rebuilt, &tail) {
+                break Found::Loss(reason);
+            }
+            self.tail = tail;
+            self.tail
+                .copies
                 .extend(self.memory.copies.after(checkpoint.last_copy));
             if is_rebuilt && self.memory.get().is_none() {
                 tracing::warn!(
@@ -425,7 +433,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
     /// The tables whose copy must begin again, if they are still captured. The first checkpoint must
     /// include them.
     pub(crate) fn take_lost_copies(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.lost_copies)
+        std::mem::take(&mut self.tail.copies)
     }
 
     async fn last_record(&mut self, offsets: Range<u64>) -> Result<Option<MessageData>> {

@@ -15,8 +15,10 @@ mod postgres;
 mod publisher;
 mod selection;
 mod table;
+mod tail;
 mod types;
 mod verdicts;
+mod watchdog;
 mod webhook;
 
 use anyhow::{Result, bail};

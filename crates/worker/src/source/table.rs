@@ -233,7 +233,7 @@ impl Table {
             },
         };
         // The limit applies while writing, because escapes can make a value six times as long.
-        let mut value = bytes::BufMut::writer(bytes::BufMut::limit(Vec::new(), MAX_RECORD_BYTES));
+        let mut value = Limited(Vec::with_capacity(512));
         serde_json::to_writer(&mut value, &event).map_err(|_| {
             permanent!("a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns", self.name, origin.position)
         })?;
@@ -248,7 +248,7 @@ impl Table {
             route,
             BatchRecord {
                 key,
-                value: value.into_inner().into_inner().into(),
+                value: value.0.into(),
             },
         ))
     }
@@ -309,5 +309,26 @@ impl Table {
             .filter(|column| column.is_key)
             .peekable();
         key.peek().is_some() && key.all(|column| column.visibility == Visibility::Visible)
+    }
+}
+
+/// The value of a record. `bytes::buf::Limit` is slow for the many small writes of JSON.
+struct Limited(Vec<u8>);
+
+impl std::io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        if self.0.len() + bytes.len() > MAX_RECORD_BYTES {
+            return Err(std::io::ErrorKind::WriteZero.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }

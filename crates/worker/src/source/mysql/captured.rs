@@ -34,6 +34,7 @@ pub(crate) struct Captured {
     pub(crate) rule: Rule,
     pub(crate) columns: Vec<Column>,
     pub(crate) key: Vec<String>,
+    pub(super) has_primary_key: bool,
     pub(super) index: Option<Index>,
     /// In a system-versioned MariaDB table, the column with the end of a row's validity.
     pub(super) row_end: Option<String>,
@@ -76,6 +77,7 @@ impl Captured {
         let mut table = Self {
             columns: described.iter().map(|column| column.read(server)).collect(),
             key: Vec::new(),
+            has_primary_key: false,
             index: None,
             row_end: is_versioned.then_some(row_end),
             checked: described.iter().map(|column| column.name.clone()).collect(),
@@ -107,13 +109,14 @@ impl Captured {
         Ok(Some(table))
     }
 
-    async fn find_index(&self, connection: &mut Conn) -> Result<Option<Index>> {
+    async fn find_index(&mut self, connection: &mut Conn) -> Result<Option<Index>> {
         let sql = "SELECT index_name, column_name, collation = 'D', sub_part IS NOT NULL OR index_type <> 'BTREE'
             FROM information_schema.statistics WHERE table_schema = ? AND table_name = ? AND non_unique = 0
             ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index";
         let mut parts: Vec<(String, Option<String>, Option<bool>, bool)> = connection
             .exec(sql, (&self.rule.schema, &self.rule.table))
             .await?;
+        self.has_primary_key = parts.iter().any(|part| part.0 == "PRIMARY");
         parts.retain(|part| part.1.is_none() || part.1 != self.row_end);
         // A prefix index does not order whole values, and a float has no exact literal.
         let part = |(_, name, is_descending, is_partial): &(

@@ -73,6 +73,17 @@ impl Output<'_> {
                 }
                 Effect::Renamed { from, to } => self.note_renaming(&mut renamings, from, to),
                 Effect::Altered(_) => {}
+                // The catalog may be ahead of the log, so it cannot tell which key the table had before.
+                Effect::Reindexed(name) => {
+                    let table = self.catalog.tables.get(&name.to_string());
+                    if table.is_some_and(|table| !table.has_primary_key) {
+                        self.replaced(name, "its key may have changed");
+                    }
+                }
+                Effect::Unknown => self.doubt_all(&format!(
+                    "the statement that ends at {} is not known to keep its rows",
+                    origin.position
+                )),
                 // If another column takes the hidden column's name, the next copy would publish its
                 // values.
                 Effect::ColumnRenamed { name, from, to } => ensure!(
@@ -108,6 +119,7 @@ impl Output<'_> {
                 Effect::Created(name)
                 | Effect::Dropped { name, .. }
                 | Effect::Altered(name)
+                | Effect::Reindexed(name)
                 | Effect::Rewritten(name) => {
                     // The foreign keys of child tables change when a column is renamed.
                     names.extend(self.catalog.children(name).map(|(child, _)| child.clone()));
@@ -143,11 +155,7 @@ impl Output<'_> {
             // the new key already, while the cursor of a copy may still be of the old one.
             let pending = self.progress.state.copies.pending.get(&table);
             let has_cursor = pending.is_some_and(|copy| copy.cursor.is_some());
-            let is_primary = new
-                .index
-                .as_ref()
-                .is_some_and(|index| index.name == "PRIMARY");
-            if old_key.is_some_and(|key| key != new.key) || (has_cursor && !is_primary) {
+            if old_key.is_some_and(|key| key != new.key) || (has_cursor && !new.has_primary_key) {
                 self.replaced(&name, "its key may have changed");
             }
         }

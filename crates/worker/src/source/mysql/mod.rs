@@ -48,6 +48,7 @@ use super::checkpoint::{self, Checkpoints, Memory, Source, Traces};
 use super::marks::Check;
 use super::publisher::{Publisher, Target};
 use super::selection::SnapshotMode;
+use super::watchdog::{Reconnect, Watchdog};
 use crate::connector::{Connector, Context};
 use crate::error::Permanent;
 use crate::status::State;
@@ -181,6 +182,7 @@ impl Mysql {
                     .values()
                     .map(|table| filter.topic(&table.rule))
                     .collect(),
+                tables: catalog.tables.keys().cloned().collect(),
                 traces: Traces::None,
             };
             let database = Database {
@@ -241,24 +243,36 @@ impl Connector for Mysql {
         let publisher = Publisher::open_checked(context, &self.target).await?;
         let mut connection = connect(&self.config).await?;
         let server = in_time(Server::inspect(&mut connection)).await?;
-        let start = self.start(context, &server, connection, publisher);
-        let Some(mut stream) = context
-            .stop
-            .run_until_cancelled(Box::pin(start))
-            .await
-            .transpose()?
-        else {
+        let watchdog = Watchdog::new(
+            context,
+            self.target.ordering,
+            self.config.connect_timeout_secs,
+        );
+        let probe = || server.probe(&self.config);
+        let start = watchdog.guard(
+            Box::pin(self.start(context, &server, connection, publisher)),
+            probe,
+        );
+        let Some(mut stream) = context.stop.run_until_cancelled(start).await.transpose()? else {
             return Ok(());
         };
-        let Err(error) = Box::pin(self.work(&mut stream)).await else {
+        let Err(error) = watchdog
+            .guard(Box::pin(self.work(&mut stream)), probe)
+            .await
+        else {
             return Ok(());
         };
         // After a permanent error, the source must resume at the failed transaction. After losing the
         // database, it must require every published transaction from the next server.
         let is_of_database = error.is::<Disconnected>()
+            || error.is::<Reconnect>()
             || error.is::<mysql_async::Error>()
             || error.is::<tokio::time::error::Elapsed>();
-        if is_of_database || error.is::<Permanent>() || error.is::<Stopping>() {
+        // A checkpoint within a transaction would hide its records from that check.
+        if (is_of_database && !stream.is_publishing)
+            || error.is::<Permanent>()
+            || error.is::<Stopping>()
+        {
             stream.output.save().await?;
         }
         if error.is::<Stopping>() {

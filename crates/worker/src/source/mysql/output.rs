@@ -255,6 +255,11 @@ impl Output<'_> {
                 self.invalidate(table, "the server did not log its changes for some time");
             }
         }
+        for (table, cause) in std::mem::take(&mut self.progress.invalid) {
+            if !self.progress.state.hidden.contains(&table) {
+                self.invalidate(&table, cause);
+            }
+        }
         for table in &self.progress.take_lost_copies() & &self.known_tables() {
             self.progress.state.copies.request(&table);
             self.notes.reset(&table);

@@ -15,6 +15,8 @@ use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Source, Start};
 use crate::source::event::Generation;
 use crate::source::marks::Marks;
 use crate::source::publisher::Publisher;
+use crate::source::selection::SnapshotMode;
+use crate::source::tail::Tail;
 
 pub(super) struct Progress<'a> {
     /// `None` in the snapshot mode `initial_only`.
@@ -24,6 +26,8 @@ pub(super) struct Progress<'a> {
     pub(super) state: State,
     /// GTIDs that are exact only from this position on, because they were read after the start.
     early: Option<(Gtids, Position)>,
+    /// The tables whose records may not fit the start, with the cause. The first checkpoint must include them.
+    pub(super) invalid: Vec<(String, &'static str)>,
 }
 
 /// What is needed to query the server about its log.
@@ -106,6 +110,7 @@ impl<'a> Progress<'a> {
             saved,
             state,
             early: None,
+            invalid: Vec::new(),
         })
     }
 
@@ -117,12 +122,13 @@ impl<'a> Progress<'a> {
         publisher: &mut Publisher,
     ) -> Result<Self> {
         let mut checked = store.newest().await?.map(|checkpoint| checkpoint.state);
+        let mut invalid = Vec::new();
         let mut saved = loop {
             let obstacle = match &checked {
                 Some(state) => database.obstacle(state).await?,
                 None => None,
             };
-            let fit = |checkpoint: &Checkpoint<State>, _| match &obstacle {
+            let fit = |checkpoint: &Checkpoint<State>, _, _: &Tail| match &obstacle {
                 Some(reason) if checked.as_ref() == Some(&checkpoint.state) => {
                     Fit::No(reason.clone())
                 }
@@ -139,6 +145,10 @@ impl<'a> Progress<'a> {
                 }
                 Start::Anew(generation) => {
                     let mut state = database.state_at_end().await?;
+                    if checked.is_some() && source.mode == SnapshotMode::Never {
+                        let cause = "the source has started over without a copy";
+                        invalid.extend(source.tables.iter().map(|it| (it.clone(), cause)));
+                    }
                     state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
                     break Checkpoint::first(state, generation);
                 }
@@ -153,6 +163,9 @@ impl<'a> Progress<'a> {
             // The new log has other positions, which must sort after all that were published.
             saved.generation = saved.generation.next();
             state.server.clone_from(&server.identity);
+            // These records have no GTIDs: the new server may lack their changes, or send them again.
+            let cause = "it was changed between the last checkpoint and a failover";
+            invalid.extend(store.tail.positions.keys().map(|it| (it.clone(), cause)));
             (state.position, state.landmark) = (Position::default(), None);
             state.seeks_until = Some(server::log_end(connection).await?);
             for transaction in state.prepared.values_mut() {
@@ -178,6 +191,7 @@ impl<'a> Progress<'a> {
             state: state.clone(),
             saved,
             early,
+            invalid,
         };
         progress.adopt_gtids();
         Ok(progress)

@@ -12,6 +12,8 @@ use super::binlog::charset::{Charsets, hexadecimal};
 use super::binlog::gtid::Gtids;
 use super::config::Config;
 use super::connection::{connect, quote};
+use crate::database::Goal;
+use crate::source::watchdog::{Observation, Reconnect};
 
 const SYNTAX_ERROR: u16 = 1064;
 const REQUIRED: [(&str, &str); 4] = [
@@ -30,6 +32,15 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    pub(crate) fn into_goal(self) -> Goal {
+        let parse = |text: &str| {
+            let (file, offset) = text.rsplit_once(':')?;
+            let (file, offset) = (file.to_owned(), offset.parse().ok()?);
+            Some(Self { file, offset })
+        };
+        Box::new(move |text| parse(text).is_some_and(|position| !position.is_before(&self)))
+    }
+
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         (self.file.len(), &self.file, self.offset) < (other.file.len(), &other.file, other.offset)
     }
@@ -118,9 +129,20 @@ impl Server {
         let mut connection = connect(config).await?;
         ensure!(
             identity(&mut connection).await? == self.identity,
-            "the MySQL server was replaced; the source checks whether changes are missing"
+            Reconnect::Replaced
         );
         Ok(connection)
+    }
+
+    /// Asks the server that the address leads to now.
+    pub(crate) async fn probe(&self, config: &Config) -> Result<Observation> {
+        let mut connection = self.connect(config).await?;
+        let end = log_end(&mut connection).await?;
+        connection.disconnect().await?;
+        Ok(Observation {
+            end: end.into_goal(),
+            obstacle: None,
+        })
     }
 
     /// Returns an error if the server is a replica that does not log the changes it replicates.

@@ -38,6 +38,8 @@ pub(super) struct Stream<'a> {
     /// missing in a snapshot whose position is after them.
     pub(super) xa_commits: VecDeque<String>,
     flush_at: Option<Instant>,
+    /// A part of a transaction may have been published.
+    pub(super) is_publishing: bool,
 }
 
 impl<'a> Stream<'a> {
@@ -50,6 +52,7 @@ impl<'a> Stream<'a> {
             held: HashMap::new(),
             xa_commits: VecDeque::new(),
             flush_at: None,
+            is_publishing: false,
         })
     }
 
@@ -132,7 +135,11 @@ impl<'a> Stream<'a> {
                 transaction.keep(entry);
             }
             match end {
-                Some(end) => self.finish(transaction, end, header.timestamp()).await?,
+                Some(end) => {
+                    self.is_publishing = true;
+                    self.finish(transaction, end, header.timestamp()).await?;
+                    self.is_publishing = false;
+                }
                 None => self.transaction = Some(transaction),
             }
         }

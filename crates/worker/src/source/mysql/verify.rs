@@ -15,7 +15,7 @@ use super::connection::{connect, in_time};
 use super::locks::wait_for_ddl;
 use super::output::readings;
 use super::select::{Order, Select};
-use super::server::{self, Position, Server};
+use super::server::{self, Server};
 use super::visibility;
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::copy::{ChunkRows, rest_after};
@@ -76,14 +76,7 @@ impl Database for Mysql {
         let mut connection = connect(&self.config).await?;
         let end = in_time(server::log_end(&mut connection)).await?;
         connection.disconnect().await?;
-        let parse = |text: &str| {
-            let (file, offset) = text.rsplit_once(':')?;
-            let (file, offset) = (file.to_owned(), offset.parse().ok()?);
-            Some(Position { file, offset })
-        };
-        Ok(Box::new(move |text| {
-            parse(text).is_some_and(|position| !position.is_before(&end))
-        }))
+        Ok(end.into_goal())
     }
 
     async fn scan(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {

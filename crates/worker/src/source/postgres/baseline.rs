@@ -1,5 +1,8 @@
 //! Detects from the catalog whether rows were added, removed or changed without a change in the WAL.
 //!
+//! Rows change without the WAL only if the table gets other files, if its bytes are read in another way,
+//! or while it is not published. Each of these counts as a change of rows unless it is known to be none.
+//!
 //! It compares transaction IDs and OIDs rather than settings, so that it also notices what was done
 //! and undone between two looks.
 
@@ -8,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Captured, Survey};
-use super::description::{Attribute, Description};
+use super::description::{Attribute, Description, Part};
 use super::pgoutput::Lsn;
 use super::snapshot::Snapshot;
 use crate::source::selection::Visibility;
@@ -33,6 +36,14 @@ pub(crate) struct Baseline {
     columns: BTreeMap<String, (i16, u32, u32)>,
     /// The file and the attaching transaction of each partition (or of the table itself), by OID.
     parts: BTreeMap<u32, (u32, u32)>,
+    /// The TOAST table of each of `parts`.
+    #[serde(default)]
+    toasts: BTreeMap<u32, u32>,
+    #[serde(default)]
+    placement: Option<u32>,
+    /// Changes may be missing for as long as the table has a problem, so it needs a copy afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_problem: bool,
     /// Columns and partitions seen only in the stream so far, with the position where each first
     /// appeared.
     new_columns: BTreeMap<String, Lsn>,
@@ -69,6 +80,9 @@ impl Baseline {
             columns: shown(table)
                 .map(|it| (it.name.clone(), shape(it)))
                 .collect(),
+            toasts: parts.clone().map(|it| (it.oid, it.toast)).collect(),
+            placement: description.placement,
+            has_problem: false,
             parts: parts.map(|it| (it.oid, (it.file, it.link))).collect(),
             new_columns: BTreeMap::new(),
             new_parts: BTreeMap::new(),
@@ -82,6 +96,12 @@ impl Baseline {
 
     pub(crate) fn has_had(&self, column: &str) -> bool {
         self.columns.contains_key(column)
+    }
+
+    /// `key` is empty if the stream does not tell it.
+    pub(crate) fn has_other_key(&self, key: &[String]) -> bool {
+        let own: BTreeSet<_> = self.key.iter().map(|(name, _)| name).collect();
+        !key.is_empty() && !own.is_empty() && own != key.iter().collect()
     }
 
     pub(crate) fn note_column(&mut self, name: &str, position: Lsn) {
@@ -125,6 +145,7 @@ impl Baseline {
     pub(crate) fn advance(&mut self, table: &Captured, survey: &Survey) -> Option<String> {
         let old = std::mem::replace(self, Self::of(table, survey));
         let cause = old.compare(self, table, survey.between.0);
+        self.has_problem = old.has_problem;
         if cause.is_none() {
             for name in old.columns.into_keys() {
                 self.columns.entry(name).or_insert(GONE);
@@ -148,6 +169,11 @@ impl Baseline {
             "another table has taken its name"
         } else if new.publication != self.publication {
             "the publication was changed"
+        } else if self.placement.is_some()
+            && new.placement != self.placement
+            && !table.description.is_named_by_publication()
+        {
+            "it was in another schema for some time"
         } else if new.key != self.key {
             "its key was changed"
         } else if new.ancestor != self.ancestor {
@@ -175,19 +201,33 @@ impl Baseline {
         if earlier.any(|oid| !new.parts.contains_key(oid)) {
             return Some("a partition was detached or dropped".to_owned());
         }
-        // Check only partitions, because the stream has every `TRUNCATE` of a plain table.
-        let mut partitions = table.parts.iter().filter(|_| table.is_partitioned);
-        partitions.find_map(|part| {
-            let is_emptied = self.truncates.contains(&part.version);
+        table.parts.iter().find_map(|part| {
             let what = match self.parts.get(&part.oid) {
-                None if !part.began_empty && !is_emptied => "attached",
+                None if !part.began_empty && !self.truncates.contains(&part.version) => "attached",
                 Some((_, link)) if *link != part.link => "detached and attached",
-                // The catalog does not tell `TRUNCATE` from `VACUUM FULL`.
-                Some((file, _)) if *file != part.file && !is_emptied => "truncated or rewritten",
+                Some((file, _)) if *file != part.file && !self.explains_new_file(table, part) => {
+                    "truncated or rewritten"
+                }
                 _ => return None,
             };
-            Some(format!("the partition {} was {what}", part.name))
+            Some(if table.is_partitioned {
+                format!("the partition {} was {what}", part.name)
+            } else {
+                "it was rewritten, and may have been unlogged".to_owned()
+            })
         })
+    }
+
+    /// Whether the new file is known to have the rows that the stream has shown.
+    fn explains_new_file(&self, table: &Description, part: &Part) -> bool {
+        let has_same_toast = self.toasts.get(&part.oid) == Some(&part.toast);
+        if table.is_partitioned {
+            // The stream lacks the `TRUNCATE` of one partition, which looks like `VACUUM FULL`.
+            has_same_toast && self.truncates.contains(&part.version)
+        } else {
+            // The server refuses `SET UNLOGGED` for a table that a publication names.
+            table.is_named_by_publication() || (has_same_toast && part.toast != 0)
+        }
     }
 
     fn compare_columns(&self, new: &Self, table: &Captured, surveyed: Lsn) -> Option<String> {

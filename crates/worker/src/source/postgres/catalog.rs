@@ -103,6 +103,27 @@ impl Survey {
         })
     }
 
+    /// Adds a problem for each known table that has left the publication by becoming unlogged.
+    pub(crate) async fn add_unlogged(
+        &mut self,
+        connection: &mut Connection,
+        known: &Known,
+    ) -> Result<()> {
+        let sql = "SELECT oid FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'";
+        let unlogged = connection.execute(sql).await?;
+        for (name, oid) in known {
+            if unlogged.contains(&oid.to_string())
+                && !self.tables.iter().any(|it| it.rule.name() == *name)
+            {
+                self.problems.insert(
+                    name.clone(),
+                    "it is unlogged: run SET LOGGED on it".to_owned(),
+                );
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn unpublished(&self) -> impl Iterator<Item = &Captured> {
         let tables = self.tables.iter();
         tables.filter(|table| !table.description.is_published)

@@ -76,12 +76,20 @@ impl<'a> Changes<'a> {
         if !self.streamed.contains_key(&oid)
             && let Some(relation) = self.announced.get(&oid).cloned()
         {
-            let streamed = self.resolve(relation, position, tables).await?;
+            // The rare branches are boxed, because each row would otherwise move their large futures.
+            let streamed = Box::pin(self.resolve(relation, position, tables)).await?;
             self.streamed.insert(oid, streamed);
         }
         // A partition is announced right before its first row, which has the OID of its parent.
         let partition = self.last_announced.take().filter(|it| is_row && *it != oid);
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
+        let mut baselines = tables.baselines.iter();
+        if let Some((name, _)) = partition.and_then(|oid| baselines.find(|(_, it)| it.oid == oid)) {
+            tables.invalidate(
+                &name.clone(),
+                "it was written to as a partition of another table",
+            );
+        }
         if let Some((partition, streamed)) = partition.zip(streamed.as_ref())
             && let Some(baseline) = tables.baselines.get_mut(&streamed.name)
         {
@@ -123,6 +131,14 @@ impl<'a> Changes<'a> {
             .is_some_and(|it| it.oid != relation.oid)
         {
             tables.invalidate(&name, "another table has taken its name");
+        }
+        // A survey would also miss a key that was changed and changed back.
+        if tables
+            .baselines
+            .get(&name)
+            .is_some_and(|it| it.has_other_key(&relation.key))
+        {
+            tables.invalidate(&name, "its key was changed");
         }
         let known = tables.captured.get(&name).map(|it| &it.description);
         let known = known.filter(|it| it.oid == relation.oid);
@@ -253,7 +269,7 @@ impl<'a> Changes<'a> {
         // Readers have no earlier row from which they could take an unchanged large value.
         if let (Change::Insert(row), _) | (Change::Update(_, row), true) = (&mut change, has_moved)
             && (0..row.len()).any(|index| row[index] == Cell::Absent && table.needs(index))
-            && let Some(current) = lookup.row(row).await?
+            && let Some(current) = Box::pin(lookup.row(row)).await?
         {
             for (cell, current) in row.iter_mut().zip(cells(&current)?) {
                 if *cell == Cell::Absent {
@@ -264,10 +280,11 @@ impl<'a> Changes<'a> {
         // Another row may have taken the key already, and the `delete` would remove that one.
         let successor = match (&change, has_moved) {
             (Change::Delete(old), _) | (Change::Update(Some(old), _), true) if is_deferrable => {
-                Some(lookup.row(old).await?)
+                Some(Box::pin(lookup.row(old)).await?)
             }
             _ => None,
         };
+        tables.progress.show(Lsn(transaction.commit.0 + 1));
         let origin = &mut transaction.origin;
         let state = &tables.progress.current.state;
         origin.awaits_copy = table.marks_copies()

@@ -198,6 +198,7 @@ impl Copier {
         let (context, pushed) = (tables.context, tables.progress.pushed);
         // The next transaction can commit exactly at `pushed`, and must sort after the chunk.
         let position = Lsn(pushed.0.saturating_sub(1));
+        tables.progress.show(chunk.snapshot.flushed.max(pushed));
         let generation = tables.progress.current.generation;
         self.pass.move_to(generation.position(&position));
         let mut pending = tables

@@ -27,6 +27,8 @@ pub(crate) struct Description {
     pub(crate) is_published: bool,
     /// The entries that put the table into the publication.
     pub(crate) membership: String,
+    /// The transaction that put the table into its schema.
+    pub(crate) placement: Option<u32>,
     /// The tables that hold the rows: the partitions, or the table itself.
     pub(crate) parts: Vec<Part>,
     /// Tables that inherit from this table but are not its partitions.
@@ -57,11 +59,17 @@ pub(crate) struct Attribute {
 }
 
 #[derive(Clone, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
 pub(crate) struct Part {
     pub(crate) oid: u32,
     pub(crate) name: String,
     /// The file node, which changes with a rewrite or a `TRUNCATE`.
     pub(crate) file: u32,
+    /// The OID of its TOAST table, or 0. A rewrite by `ALTER TABLE` replaces it, unlike `TRUNCATE`,
+    /// `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
+    pub(crate) toast: u32,
+    /// False for an unlogged or a foreign partition.
+    pub(crate) is_logged: bool,
     /// The transaction that last altered this table or partition.
     pub(crate) version: u32,
     /// The transaction that attached the partition.
@@ -82,6 +90,11 @@ impl Description {
     pub(crate) fn sql_name(&self) -> String {
         let only = if self.is_partitioned { "" } else { "ONLY " };
         format!("{only}{}", self.qualified_name())
+    }
+
+    /// Whether the publication names the table, rather than its schema or all tables.
+    pub(crate) fn is_named_by_publication(&self) -> bool {
+        !self.membership.starts_with('/')
     }
 
     pub(crate) fn sent(&self) -> impl Iterator<Item = &Attribute> {
@@ -158,6 +171,8 @@ pub(crate) async fn describe(
             p.oid IS NOT NULL AS is_published,
             concat((SELECT oid FROM pg_publication_rel WHERE (prpubid, prrelid) = (p.oid, c.oid)),
                 '/', {by_schema}) AS membership,
+            (SELECT max(d.xmin::text::int8) FROM pg_depend d WHERE (classid, objid, refclassid)
+                = ('pg_class'::regclass, c.oid, 'pg_namespace'::regclass)) AS placement,
             ARRAY(SELECT json_build_array(inhrelid::int8, inhrelid::regclass::text)
                 FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY inhrelid
             ) AS heirs,
@@ -174,6 +189,8 @@ pub(crate) async fn describe(
                 (sum(t.reltuples::float8) FILTER (WHERE t.reltuples > 0))::int8 AS estimated_rows,
                 json_agg(json_build_object('oid', t.oid::int8, 'name', t.oid::regclass::text,
                     'file', t.relfilenode::int8, 'version', t.xmin::text::int8, 'link', link,
+                    'toast', t.reltoastrelid::int8,
+                    'is_logged', t.relkind = 'r' AND t.relpersistence = 'p',
                     'began_empty', t.relispartition AND t.relfilenode = t.oid AND CASE
                         WHEN EXISTS(SELECT FROM pg_attribute a JOIN pg_attribute b USING (attrelid)
                             WHERE attrelid = t.oid AND a.attnum > 0 AND b.attnum = -1

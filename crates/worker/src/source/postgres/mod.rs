@@ -15,6 +15,7 @@ mod lookup;
 mod once;
 mod pgoutput;
 mod piece;
+mod probe;
 mod progress;
 mod publication;
 mod reading;
@@ -29,9 +30,11 @@ mod watch;
 mod window;
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
+use tokio::time::timeout;
 
 use self::catalog::{Known, Survey};
 use self::config::Config;
@@ -41,7 +44,11 @@ use self::tables::Tables;
 use super::checkpoint::{self, Checkpoints};
 use super::publisher::{Publisher, Target};
 use super::selection::{Rule, Selection, SnapshotMode, parse_rules};
+use super::watchdog::Watchdog;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+const MEASUREMENTS_PER_CONNECTION: usize = 15;
 
 pub(crate) struct Postgres {
     target: Target,
@@ -83,15 +90,26 @@ impl Postgres {
         [&self.target.topic, &config.database, &config.slot_name].map(String::clone)
     }
 
+    /// Also returns when the server has started.
+    async fn connect(&self) -> Result<(Connection, String)> {
+        let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
+        let started = timeout(QUERY_TIMEOUT, probe::start_time(&mut connection)).await;
+        Ok((
+            connection,
+            started.context("PostgreSQL does not answer; check that it runs")??,
+        ))
+    }
+
     /// Does all the setup before streaming. Safe to cancel, because it also tolerates a kill at any
     /// point.
     async fn prepare<'a>(
         &'a self,
         context: &'a Context,
+        mut connection: Connection,
         publisher: &mut Publisher,
     ) -> Result<Tables<'a>> {
         let config = &self.config;
-        let mut connection = Connection::open(config, Purpose::Queries).await?;
+
         slot::require_primary(&mut connection).await?;
         let mut store = Checkpoints::open(context, &self.shared.memory, &self.identity()).await?;
         let known = match store.newest().await? {
@@ -143,32 +161,54 @@ impl Connector for Postgres {
             let copied = context.stop.run_until_cancelled(copy).await;
             return copied.unwrap_or(Ok(()));
         }
-        let prepared = context
-            .stop
-            .run_until_cancelled(Box::pin(self.prepare(context, &mut publisher)))
-            .await;
-        match prepared.transpose()? {
-            Some(tables) => Box::pin(stream::run(tables, &self.selection, &mut publisher)).await,
-            None => Ok(()),
-        }
+        let Some(connected) = context.stop.run_until_cancelled(self.connect()).await else {
+            return Ok(());
+        };
+        let (connection, started) = connected?;
+        let work = async {
+            let prepare = self.prepare(context, connection, &mut publisher);
+            match context
+                .stop
+                .run_until_cancelled(Box::pin(prepare))
+                .await
+                .transpose()?
+            {
+                Some(tables) => {
+                    Box::pin(stream::run(tables, &self.selection, &mut publisher)).await
+                }
+                None => Ok(()),
+            }
+        };
+        Watchdog::new(
+            context,
+            self.target.ordering,
+            self.config.connect_timeout_secs,
+        )
+        .guard(work, || probe::observe(&self.config, &started))
+        .await
     }
 
     async fn monitor(&self, context: &Context) -> Result<()> {
-        let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         loop {
-            let slot = slot::find(&mut connection, &self.config).await?;
-            let wal = slot.and_then(|slot| slot.retained_bytes.zip(slot.restart));
-            // WAL that is kept for replay is normal, so it must not be reported as backlog.
-            let split = wal.map(|(all, restart)| {
-                let published = self.shared.published().0.saturating_sub(restart.0);
-                let replay = published.min(self.config.replay_bytes()).min(all);
-                (all - replay, replay)
-            });
-            {
-                let mut report = context.status.lock();
-                (report.retained_wal_bytes, report.replay_wal_bytes) = split.unzip();
+            // After a failover, an old connection would keep showing the old primary.
+            let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
+            for _ in 0..MEASUREMENTS_PER_CONNECTION {
+                let slot =
+                    timeout(QUERY_TIMEOUT, slot::find(&mut connection, &self.config)).await??;
+                let wal = slot.and_then(|slot| slot.retained_bytes.zip(slot.restart));
+                // WAL that is kept for replay is normal, so it must not be reported as backlog.
+                let split = wal.map(|(all, restart)| {
+                    let published = self.shared.published().0.saturating_sub(restart.0);
+                    let replay = published.min(self.config.replay_bytes()).min(all);
+                    (all - replay, replay)
+                });
+                {
+                    let mut report = context.status.lock();
+                    (report.retained_wal_bytes, report.replay_wal_bytes) = split.unzip();
+                }
+                tokio::time::sleep(MONITOR_INTERVAL).await;
             }
-            tokio::time::sleep(MONITOR_INTERVAL).await;
+            timeout(QUERY_TIMEOUT, connection.close()).await??;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -17,7 +18,9 @@ use super::window::{Signature, Window, is_from_window};
 use crate::connector::Context;
 use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Memory, Source, Start, Traces};
 use crate::source::copy::Copies;
+use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
+use crate::source::tail::Tail;
 
 /// Older worker versions wrote neither `position` nor `server`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,6 +37,10 @@ pub(crate) struct State {
     /// it, so that an idle source writes no checkpoints.
     pub(crate) position: Option<Lsn>,
     server: Option<Identity>,
+    /// Records show the WAL up to here. That is after `position` within a transaction, and when a copy
+    /// has read rows ahead of the stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    shown: Option<Lsn>,
 }
 
 /// The state that is kept when the source restarts within the process.
@@ -41,9 +48,15 @@ pub(crate) struct State {
 pub(crate) struct Shared {
     pub(crate) memory: Memory,
     published: AtomicU64,
+    /// [`State::shown`] with its generation, including what no checkpoint has.
+    shown: Mutex<Option<(Generation, Lsn)>>,
 }
 
 impl Shared {
+    fn shown(&self) -> MutexGuard<'_, Option<(Generation, Lsn)>> {
+        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// At the last check, the broker had every change before this position.
     pub(crate) fn published(&self) -> Lsn {
         Lsn(self.published.load(Ordering::Relaxed))
@@ -84,12 +97,13 @@ impl<'a> Progress<'a> {
         let source = Source {
             mode: config.snapshot.mode,
             topics: tables.iter().map(|table| table.topic.clone()).collect(),
+            tables: tables.iter().map(|table| table.rule.name()).collect(),
             traces,
         };
         let confirmed = confirmed(slot);
-        let fit = |checkpoint: &Checkpoint<State>, is_rebuilt| {
+        let fit = |checkpoint: &Checkpoint<State>, is_rebuilt, tail: &Tail| {
             fit(
-                checkpoint,
+                (checkpoint, shown(checkpoint, shared, tail, &server)),
                 is_rebuilt,
                 &server,
                 (&config.slot_name, confirmed),
@@ -127,6 +141,15 @@ impl<'a> Progress<'a> {
             current,
             pushed: position.max(confirmed),
         })
+    }
+
+    /// Notes that the next records depend on the WAL before `end`, which a later server must have too.
+    pub(crate) fn show(&mut self, end: Lsn) {
+        if self.current.state.shown < Some(end) {
+            self.current.state.shown = Some(end);
+            let mut remembered = self.shared.shown();
+            *remembered = (*remembered).max(Some((self.current.generation, end)));
+        }
     }
 
     /// Fails if a new connection leads to another server. The next start then examines that one.
@@ -175,8 +198,34 @@ fn confirmed(slot: Option<Slot>) -> Option<Lsn> {
     slot.filter(|slot| !slot.is_lost)?.confirmed
 }
 
-fn fit(
+/// How far the records of a checkpoint, and those after it, show the WAL.
+fn shown(
     checkpoint: &Checkpoint<State>,
+    shared: &Shared,
+    tail: &Tail,
+    server: &Server,
+) -> Option<Lsn> {
+    let remembered = shared
+        .shown()
+        .filter(|it| it.0 == checkpoint.generation)
+        .map(|it| it.1);
+    // Without a failover, a higher position can only be that of another source with the same tables.
+    let has_failed_over = checkpoint.state.server.as_ref() != Some(&server.identity);
+    let prefix = checkpoint.generation.position(&"");
+    let end = |position: &String| {
+        Lsn::parse(position.strip_prefix(&prefix)?).map(|it| Lsn(it.0.saturating_add(1)))
+    };
+    let published = tail
+        .positions
+        .values()
+        .filter_map(end)
+        .max()
+        .filter(|_| has_failed_over);
+    checkpoint.state.shown.max(remembered).max(published)
+}
+
+fn fit(
+    (checkpoint, shown): (&Checkpoint<State>, Option<Lsn>),
     is_rebuilt: bool,
     server: &Server,
     (slot, confirmed): (&str, Option<Lsn>),
@@ -198,6 +247,9 @@ fn fit(
     };
     if !server.continues(origin, position) {
         return Fit::No("the database is another one, or back at an earlier state".to_owned());
+    }
+    if shown.is_some_and(|shown| !server.continues(origin, shown)) {
+        return Fit::No("the database lacks changes that were published, as after a failover to a standby that was behind".to_owned());
     }
     if confirmed > position && !Signature::of(checkpoint.generation, position).is_on(confirmed) {
         return Fit::No(format!(

@@ -179,6 +179,23 @@ impl<'a> Tables<'a> {
         self.problems = problems;
         let tables = tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
+        self.track_problems();
+    }
+
+    /// The end of a problem does not bring back the changes that were missed meanwhile.
+    fn track_problems(&mut self) {
+        let mut solved = Vec::new();
+        for (name, baseline) in &mut self.baselines {
+            if self.problems.contains_key(name) {
+                baseline.has_problem = true;
+            } else if self.captured.contains_key(name) && std::mem::take(&mut baseline.has_problem)
+            {
+                solved.push(name.clone());
+            }
+        }
+        for name in solved {
+            self.invalidate(&name, "it was not fully captured for some time");
+        }
     }
 
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
@@ -314,6 +331,12 @@ fn gap(table: &Captured, captured: &BTreeSet<u32>, survey: &Survey) -> Option<St
     {
         return Some(format!(
             "{heir} inherits from it and has rows of its own: capture that table too"
+        ));
+    }
+    if let Some(part) = description.parts.iter().find(|part| !part.is_logged) {
+        return Some(format!(
+            "its partition {} is unlogged or foreign: run SET LOGGED on it, or detach it",
+            part.name
         ));
     }
     let mut parts = description.parts.iter();

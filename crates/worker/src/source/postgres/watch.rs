@@ -105,7 +105,12 @@ impl<'a> Watcher<'a> {
 
     async fn survey(&mut self) -> Result<Survey> {
         let connection = self.session.get(self.config).await?;
-        Survey::take(connection, self.config, self.selection, &self.known).await
+        let mut survey = Survey::take(connection, self.config, self.selection, &self.known).await?;
+        // A listed table is missed anyway.
+        if self.selection.rules.is_empty() {
+            survey.add_unlogged(connection, &self.known).await?;
+        }
+        Ok(survey)
     }
 
     /// Returns whether it has added a table to the publication.

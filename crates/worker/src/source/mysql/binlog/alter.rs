@@ -2,19 +2,31 @@
 //! counts as changing rows unless it is known to be harmless.
 
 use super::effect::{Effect, Session};
-use super::tokens::Tokens;
+use super::tokens::{Token, Tokens};
 
-const HARMLESS: [&str; 9] = [
-    "ALGORITHM|LOCK|FORCE|WITH|WITHOUT|ENABLE|DISABLE|ALTER|PARTITION|REMOVE",
-    "ENGINE|COMMENT|AUTO_INCREMENT|ROW_FORMAT|KEY_BLOCK_SIZE|COMPRESSION|ENCRYPTION|TABLESPACE",
-    "DEFAULT|CHARACTER|CHARSET|COLLATE|MAX_ROWS|MIN_ROWS|AVG_ROW_LENGTH|PAGE_COMPRESSED",
-    "STATS_AUTO_RECALC|STATS_PERSISTENT|STATS_SAMPLE_PAGES",
+const HARMLESS: [&str; 10] = [
+    "ALGORITHM|LOCK|FORCE",
+    "WITH|WITHOUT VALIDATION",
+    "ENABLE|DISABLE KEYS",
+    "ALTER INDEX|KEY|CHECK|CONSTRAINT",
     "ADD INDEX|KEY|UNIQUE|FULLTEXT|SPATIAL|FOREIGN|CHECK|PARTITION",
     "DROP INDEX|KEY|FOREIGN|CHECK|CONSTRAINT",
     "RENAME INDEX|KEY",
-    "REORGANIZE|COALESCE|ANALYZE|OPTIMIZE|REBUILD|CHECK PARTITION",
-    "ORDER BY",
+    "COALESCE|ANALYZE|OPTIMIZE|REBUILD|CHECK PARTITION",
+    // The server refuses a new partitioning that has no place for a row.
+    "PARTITION|ORDER BY",
+    "REMOVE PARTITIONING",
 ];
+/// Table options, each of which has one value.
+const HARMLESS_OPTIONS: [&str; 5] = [
+    "COMMENT|AUTO_INCREMENT|ROW_FORMAT|KEY_BLOCK_SIZE|COMPRESSION|ENCRYPTION|TABLESPACE",
+    "CHARSET|COLLATE|MAX_ROWS|MIN_ROWS|AVG_ROW_LENGTH|PAGE_COMPRESSED|PAGE_COMPRESSION_LEVEL",
+    "STATS_AUTO_RECALC|STATS_PERSISTENT|STATS_SAMPLE_PAGES",
+    "CHECKSUM|PACK_KEYS|DELAY_KEY_WRITE",
+    "CHARACTER SET",
+];
+/// Other engines may drop the rows, change their values, or show those of other tables.
+const ENGINES: [&str; 3] = ["InnoDB", "MyISAM", "Aria"];
 
 /// `tokens` are those after `ALTER`.
 pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
@@ -28,11 +40,20 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
         tokens.identifier();
     }
     tokens.eat("NOWAIT");
+    if tokens.contains("REORGANIZE PARTITION") {
+        // New ranges must cover the old ones. New lists need not, and the server drops the other rows.
+        let keeps_rows = !changes_rows && tokens.contains("VALUES LESS THAN");
+        return Some(vec![if keeps_rows {
+            Effect::Altered(name)
+        } else {
+            Effect::Rewritten(name)
+        }]);
+    }
     let (mut others, mut in_list) = (Vec::new(), false);
     for mut clause in tokens.list() {
         if in_list || is_harmless(clause) {
             // After these keywords, commas separate partitions or columns instead of clauses.
-            in_list |= clause.starts_with("REORGANIZE|ANALYZE|OPTIMIZE|REBUILD|CHECK|ORDER");
+            in_list |= clause.starts_with("ANALYZE|OPTIMIZE|REBUILD|CHECK|ORDER");
         } else if !clause.starts_with("RENAME COLUMN") && clause.eat("RENAME") {
             clause.eat("TO|AS|=");
             let to = session.name(&mut clause)?;
@@ -66,6 +87,8 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
     }
     let own = if changes_rows {
         Effect::Rewritten(name)
+    } else if tokens.has("UNIQUE") || tokens.contains("DROP INDEX|KEY|CONSTRAINT") {
+        Effect::Reindexed(name)
     } else {
         Effect::Altered(name)
     };
@@ -73,11 +96,18 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
 }
 
 fn is_harmless(mut clause: Tokens<'_>) -> bool {
-    if clause.starts_with("ENGINE") && clause.has("BLACKHOLE") {
-        return false;
+    // Options need no commas between them.
+    while let Some(rest) = after_harmless_option(clause) {
+        clause = rest;
     }
-    if HARMLESS.iter().any(|pattern| clause.starts_with(pattern)) {
+    if clause.0.is_empty() || HARMLESS.iter().any(|pattern| clause.starts_with(pattern)) {
         return true;
+    }
+    if clause.eat("ALTER") {
+        clause.eat("COLUMN");
+        clause.eat("IF EXISTS");
+        clause.identifier();
+        return clause.starts_with("SET|DROP DEFAULT|VISIBLE|INVISIBLE");
     }
     if clause.eat("ADD CONSTRAINT") {
         return !clause.has("PRIMARY");
@@ -91,4 +121,17 @@ fn is_harmless(mut clause: Tokens<'_>) -> bool {
     let is_nullable = !clause.has("NOT|PRIMARY|KEY|AS|AUTO_INCREMENT|SERIAL|VERSIONING|PERIOD");
     // Without `explicit_defaults_for_timestamp`, a `TIMESTAMP` has a default.
     is_nullable && defaults.all(is_null) && (!clause.has("TIMESTAMP") || clause.has("NULL"))
+}
+
+fn after_harmless_option(mut clause: Tokens<'_>) -> Option<Tokens<'_>> {
+    clause.eat("DEFAULT");
+    let is_engine = clause.eat("ENGINE");
+    (is_engine || HARMLESS_OPTIONS.iter().any(|it| clause.eat(it))).then_some(())?;
+    clause.eat("=");
+    let (Token::Word(value) | Token::Quoted(value) | Token::Text(value), rest) =
+        clause.0.split_first()?
+    else {
+        return None;
+    };
+    (!is_engine || ENGINES.iter().any(|it| it.eq_ignore_ascii_case(value))).then_some(Tokens(rest))
 }

@@ -32,6 +32,8 @@ pub(crate) enum Effect {
     },
     /// The table's definition has changed, but not its rows.
     Altered(Name),
+    /// A unique index may have come or gone. Without a primary key, one of those is the table's key.
+    Reindexed(Name),
     ColumnRenamed {
         name: Name,
         from: String,
@@ -43,6 +45,8 @@ pub(crate) enum Effect {
     Written(Name),
     /// Like `Written`, but for any table, for example when the session calls a stored function.
     WrittenAnywhere,
+    /// The statement is not known to leave all tables as they are.
+    Unknown,
 }
 
 #[derive(Clone, Copy)]

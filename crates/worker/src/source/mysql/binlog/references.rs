@@ -30,15 +30,12 @@ pub(crate) fn parse(definition: &str, schema: &str) -> Vec<Reference> {
         let parent = session.name(&mut entry)?;
         let columns = entry.parentheses()?.list();
         let columns = columns.filter_map(|mut column| column.identifier().map(str::to_owned));
-        let follows = |pattern| {
-            (0..entry.0.len()).any(|index| Tokens(&entry.0[index..]).starts_with(pattern))
-        };
         Some(Reference {
             parent,
             columns: columns.collect(),
-            follows_delete: follows("ON DELETE CASCADE|SET"),
-            sets_null: follows("ON DELETE SET"),
-            follows_update: follows("ON UPDATE CASCADE|SET"),
+            follows_delete: entry.contains("ON DELETE CASCADE|SET"),
+            sets_null: entry.contains("ON DELETE SET"),
+            follows_update: entry.contains("ON UPDATE CASCADE|SET"),
         })
         .filter(|reference| reference.follows_delete || reference.follows_update)
     };

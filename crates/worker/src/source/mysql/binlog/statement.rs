@@ -4,6 +4,20 @@ use super::alter;
 use super::effect::{Effect, Name, Session};
 use super::tokens::{self, Token, Tokens};
 
+/// Statements that change no table, and the kinds of objects whose DDL changes none.
+const HARMLESS: [&str; 3] = [
+    "GRANT|REVOKE|FLUSH|OPTIMIZE|RELEASE|XA|INSTALL|UNINSTALL",
+    "ANALYZE TABLE|TABLES",
+    "SET PASSWORD|DEFAULT",
+];
+const HARMLESS_OBJECTS: [&str; 4] = [
+    "USER|ROLE|DATABASE|SCHEMA|SERVER|INSTANCE|TABLESPACE|UNDO|LOGFILE|RESOURCE",
+    "VIEW|TRIGGER|EVENT|PROCEDURE|FUNCTION|AGGREGATE|PACKAGE|LIBRARY|SEQUENCE|TEMPORARY",
+    // These come before the kind of a view or a routine.
+    "ALGORITHM|DEFINER|SQL|JSON",
+    "FULLTEXT|SPATIAL|VECTOR",
+];
+
 #[derive(Debug, PartialEq)]
 pub(crate) enum Statement {
     Begin,
@@ -33,9 +47,19 @@ pub(crate) fn parse(sql: &str, session: Session<'_>) -> Statement {
         let end = Tokens(&all[all.len().saturating_sub(2)..]);
         Statement::Other {
             begins: tokens.starts_with("CREATE TABLE") && end.starts_with("START TRANSACTION"),
-            effects: effects(tokens, session).unwrap_or_default(),
+            effects: effects(tokens, session)
+                .or_else(|| is_harmless(tokens).then(Vec::new))
+                .unwrap_or_else(|| vec![Effect::Unknown]),
         }
     })
+}
+
+fn is_harmless(mut tokens: Tokens<'_>) -> bool {
+    if tokens.eat("CREATE|ALTER|DROP|RENAME") {
+        tokens.eat("OR REPLACE");
+        return HARMLESS_OBJECTS.iter().any(|it| tokens.starts_with(it));
+    }
+    tokens.0.is_empty() || HARMLESS.iter().any(|it| tokens.starts_with(it))
 }
 
 fn control(mut tokens: Tokens<'_>) -> Option<Statement> {
@@ -103,7 +127,7 @@ fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> 
     }
     if tokens.eat("DROP INDEX") {
         tokens.until("ON");
-        return Some(vec![Effect::Altered(session.name(&mut tokens)?)]);
+        return Some(vec![Effect::Reindexed(session.name(&mut tokens)?)]);
     }
     if tokens.eat("RENAME TABLE|TABLES") {
         tokens.eat("IF EXISTS");
@@ -133,9 +157,15 @@ fn create(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
             session.fold(tokens.identifier()?),
         )]);
     }
+    let is_unique = tokens.starts_with("UNIQUE");
     if tokens.eat("INDEX") || tokens.eat("UNIQUE INDEX") {
         tokens.until("ON");
-        return Some(vec![Effect::Altered(session.name(&mut tokens)?)]);
+        let name = session.name(&mut tokens)?;
+        return Some(vec![if is_unique || replaces {
+            Effect::Reindexed(name)
+        } else {
+            Effect::Altered(name)
+        }]);
     }
     let is_sequence = tokens.starts_with("SEQUENCE");
     tokens.eat("TABLE|SEQUENCE").then_some(())?;

@@ -103,6 +103,10 @@ impl<'a> Tokens<'a> {
         self.eat(pattern)
     }
 
+    pub(super) fn contains(self, pattern: &str) -> bool {
+        (0..self.0.len()).any(|index| Self(&self.0[index..]).starts_with(pattern))
+    }
+
     pub(super) fn has(self, choices: &str) -> bool {
         self.0.iter().any(|token| token.is(choices))
     }

@@ -9,6 +9,7 @@ use rivven_protocol::MessageData;
 
 use super::delivery::Delivery;
 use crate::broker::Partition;
+use crate::connector::Context;
 
 /// Consecutive records of one partition.
 pub(crate) struct Batch {
@@ -17,6 +18,8 @@ pub(crate) struct Batch {
     /// The offsets in this batch whose records are too large for the broker to send.
     pub(crate) too_large: Vec<u64>,
     pub(crate) bytes: u64,
+    /// The offset at which reading began.
+    pub(crate) start: u64,
     /// The offset to commit once the batch is delivered.
     pub(crate) next: u64,
     pub(crate) delivery: Delivery,
@@ -67,6 +70,17 @@ pub(crate) struct Rejection {
     pub(crate) reason: String,
 }
 
+/// A destination that keeps track of how far it has each partition.
+#[async_trait]
+pub(crate) trait Replica: Send + Sync {
+    /// The offset at which to continue. It is before `committed` if the destination lacks records.
+    async fn resume(&self, context: &Context, partition: &Partition, committed: u64)
+    -> Result<u64>;
+
+    /// Shows a written batch to readers. It is called in the order of reading, and again after an error.
+    async fn commit(&self, context: &Context, batch: &Batch) -> Result<()>;
+}
+
 #[async_trait]
 pub(crate) trait Destination: Send + Sync {
     fn batching(&self) -> Batching;
@@ -74,6 +88,11 @@ pub(crate) trait Destination: Send + Sync {
     /// Returns once the destination has stored all records except the rejected ones, which are returned
     /// in order. After an error, it is called again with the same batch.
     async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>>;
+
+    /// Set if the destination is right only with every record of a topic.
+    fn replica(&self) -> Option<&dyn Replica> {
+        None
+    }
 
     /// Whether the destination handles another request, like the one with which `suspect` fails.
     /// `previous` is the record before the batch. No later record may be sent, because of the order.

@@ -12,17 +12,17 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::delivery::Delivery;
-use super::destination::{Batch, Batching, Destination, Rejection};
+use super::destination::{Batch, Batching, Destination, Rejection, Replica};
 use super::formats::{Compression, Format};
 use super::names::{self, Partitioning};
 use super::stores::{self, Azure, Gcs, Provider, S3};
-use super::tables::{self, Addition, Views};
+use super::tables::{self, Addition, Merging, Tables};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
 
 const CONCURRENT_BATCHES: usize = 3;
 const CONCURRENT_UPLOADS_OF_A_BATCH: usize = 4;
+const MERGE_INTERVAL_SECS: u64 = 3600;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,6 +44,9 @@ pub(crate) struct Config {
     batch_bytes: u64,
     #[serde(default = "number::<10>")]
     flush_interval_secs: u64,
+    merge_interval_secs: Option<u64>,
+    #[serde(default)]
+    delete_merged: bool,
     ca_cert: Option<String>,
     s3: Option<S3>,
     gcs: Option<Gcs>,
@@ -62,7 +65,7 @@ enum Layout {
 struct Object {
     path: Path,
     content: Vec<u8>,
-    /// What to add to the table's view once the object is stored.
+    /// What to add to the table's index once the object is stored.
     addition: Option<Addition>,
 }
 
@@ -91,10 +94,11 @@ impl Encoder {
                 }
             };
             for group in groups {
+                let content = group.encode(self.compression)?;
                 let (path, addition) = group.locate(&folder, *index, self.partitioning)?;
                 send(Object {
                     path,
-                    content: group.encode(self.compression)?,
+                    content,
                     addition: Some(addition),
                 })?;
             }
@@ -140,9 +144,11 @@ fn prefix(text: &str, layout: Layout) -> Result<Path> {
 }
 
 pub(crate) struct Objects {
-    store: Box<dyn ObjectStore>,
+    store: Arc<dyn ObjectStore>,
     encoder: Encoder,
-    views: Views,
+    tables: Option<Tables>,
+    /// What to check when an upload fails.
+    remedy: &'static str,
     batching: Batching,
 }
 
@@ -173,12 +179,36 @@ impl Objects {
             Provider::Gcs => "gs",
             Provider::Azure => "az",
         };
+        let has_tables = config.layout == Layout::Tables;
+        ensure!(
+            has_tables || config.merge_interval_secs.is_none() && !config.delete_merged,
+            "only tables are merged: set layout to tables, or remove merge_interval_secs and delete_merged"
+        );
+        let interval = config.merge_interval_secs.unwrap_or(MERGE_INTERVAL_SECS);
+        ensure!(
+            interval > 0 || !config.delete_merged,
+            "delete_merged needs merges: set merge_interval_secs to more than 0"
+        );
+        let merging = (interval > 0).then_some(Merging {
+            interval: Duration::from_secs(interval),
+            deletes: config.delete_merged,
+            compression: config.compression,
+        });
+        let (store, prefix) = (Arc::from(store), prefix(&config.prefix, config.layout)?);
+        let url = format!("{scheme}://{bucket}");
         Ok(Self {
+            tables: has_tables
+                .then(|| Tables::new(Arc::clone(&store), prefix.clone(), url, merging)),
             store,
-            views: Views::new(format!("{scheme}://{bucket}")),
+            remedy: match provider {
+                Provider::S3 => {
+                    "the bucket, the endpoint, the credentials, and whether the bucket demands s3.server_side_encryption"
+                }
+                Provider::Gcs | Provider::Azure => "the bucket, the endpoint and the credentials",
+            },
             encoder: Encoder {
                 layout: config.layout,
-                prefix: prefix(&config.prefix, config.layout)?,
+                prefix,
                 format,
                 compression: config.compression,
                 partitioning: config.partitioning,
@@ -192,20 +222,20 @@ impl Objects {
         })
     }
 
-    async fn upload(&self, object: Object, delivery: &Delivery) -> Result<()> {
+    async fn upload(&self, object: Object, batch: &Arc<Batch>) -> Result<()> {
+        let delivery = &batch.delivery;
         // A store that limits the rate might never take all objects of a batch in one attempt.
         if delivery.has_object(object.path.as_ref()) {
             return Ok(());
+        }
+        if let (Some(tables), Some(addition)) = (&self.tables, object.addition) {
+            tables.announce(batch, addition).await;
         }
         self.store
             .put(&object.path, object.content.into())
             .await
             .map_err(stores::explain)
-            .context("cannot upload; check the bucket, the endpoint and the credentials")?;
-        // Update the view after the upload, because a view fails if one of its folders is empty.
-        if let Some(addition) = object.addition {
-            self.views.add(&*self.store, addition).await?;
-        }
+            .with_context(|| format!("cannot upload; check {}", self.remedy))?;
         delivery.add_object(object.path.into());
         Ok(())
     }
@@ -215,6 +245,10 @@ impl Objects {
 impl Destination for Objects {
     fn batching(&self) -> Batching {
         self.batching
+    }
+
+    fn replica(&self) -> Option<&dyn Replica> {
+        Some(self.tables.as_ref()?)
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -228,7 +262,7 @@ impl Destination for Objects {
         stream::poll_fn(move |context| receiver.poll_recv(context))
             .map(Ok)
             .try_for_each_concurrent(CONCURRENT_UPLOADS_OF_A_BATCH, |object| {
-                self.upload(object, &batch.delivery)
+                self.upload(object, &batch)
             })
             .await?;
         encoding.await??;

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 
 use super::delivered::Delivered;
 use super::delivery::Delivery;
-use super::destination::{Batch, Batching};
+use super::destination::{Batch, Batching, Destination, Replica};
 use super::entry::{Entry, StartOffset};
 use super::rate::Limiter;
 use super::subscription;
@@ -44,6 +44,7 @@ pub(crate) struct Reader<'a> {
     context: &'a Context,
     entry: &'a Entry,
     batching: Batching,
+    replica: Option<&'a dyn Replica>,
     limiter: Limiter,
     broker: &'a Mutex<Broker>,
     cursors: VecDeque<Cursor>,
@@ -56,16 +57,17 @@ impl<'a> Reader<'a> {
     pub(crate) fn new(
         context: &'a Context,
         entry: &'a Entry,
-        mut batching: Batching,
+        destination: &'a dyn Destination,
         broker: &'a Mutex<Broker>,
         progress: &'a Progress,
     ) -> Self {
-        let limiter = Limiter::new(entry.rate_limit);
+        let (limiter, mut batching) = (Limiter::new(entry.rate_limit), destination.batching());
         batching.records = batching.records.clamp(1, limiter.burst());
         Self {
             context,
             entry,
             batching,
+            replica: destination.replica(),
             limiter,
             broker,
             cursors: VecDeque::new(),
@@ -152,7 +154,20 @@ impl<'a> Reader<'a> {
         };
         let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
         let known = (&self.progress.delivered, &*self.context.status);
-        for (partition, next) in subscription::offsets(broker, group, new, start, known).await? {
+        for (partition, committed) in
+            subscription::offsets(broker, group, new, start, known).await?
+        {
+            let next = match self.replica {
+                Some(replica) => replica.resume(self.context, &partition, committed).await?,
+                None => committed,
+            };
+            if next < committed {
+                tracing::info!(
+                    "sink {} reads {partition} from offset {next}, because its tables need all changes",
+                    self.context.status.name
+                );
+                broker.commit(group, &partition, next).await?;
+            }
             self.cursors.push_back(Cursor {
                 partition,
                 next,
@@ -173,6 +188,10 @@ impl<'a> Reader<'a> {
                 cursor.next, cursor.partition, bounds.start
             ));
             (cursor.next, cursor.timestamp) = (bounds.start, None);
+            // A batch without records shows the gap even if the partition is idle.
+            if self.replica.is_some() {
+                return self.read(cursor, bounds.start).await.map(Some);
+            }
         }
         if cursor.next == bounds.end {
             return Ok(None);
@@ -219,6 +238,7 @@ impl<'a> Reader<'a> {
             records,
             too_large: pages.too_large,
             bytes,
+            start,
             next: cursor.next,
             delivery: Delivery::default(),
         })

@@ -108,7 +108,13 @@ impl Sink {
             ..context.clone()
         };
         let (sender, mut writes) = mpsc::unbounded_channel();
-        let mut reader = Reader::new(reading, &self.entry, batching, broker, &self.progress);
+        let mut reader = Reader::new(
+            reading,
+            &self.entry,
+            &*self.destination,
+            broker,
+            &self.progress,
+        );
         let read = async move {
             loop {
                 // Reads nothing while no batch could be written.
@@ -177,6 +183,9 @@ impl Sink {
         let (batch, mut trial) = (&write.batch, Trial::default());
         let mut result = (&mut write.rejections).await;
         loop {
+            if let (Ok(_), Some(replica)) = (&result, self.destination.replica()) {
+                result = replica.commit(context, batch).await.and(result);
+            }
             let mut error = match result {
                 Err(error) if !error.is::<Permanent>() => error,
                 result => return result.map(Some),

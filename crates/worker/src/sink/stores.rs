@@ -42,6 +42,8 @@ pub(crate) struct S3 {
     secret_access_key: Option<String>,
     session_token: Option<String>,
     force_path_style: Option<bool>,
+    server_side_encryption: Option<String>,
+    kms_key_id: Option<String>,
     use_environment: bool,
 }
 
@@ -75,6 +77,22 @@ impl S3 {
                 "s3.region is invalid: give a region such as eu-central-1"
             );
             builder = builder.with_region(region);
+        }
+        let encryption = self.server_side_encryption.as_deref().map(trim);
+        if let Some(kind) = encryption {
+            ensure!(
+                matches!(kind, "AES256" | "aws:kms" | "aws:kms:dsse"),
+                "s3.server_side_encryption is invalid: use AES256, aws:kms or aws:kms:dsse"
+            );
+            builder = builder.with_config("server_side_encryption".parse()?, kind);
+        }
+        if let Some(id) = self.kms_key_id {
+            ensure!(
+                encryption.is_some_and(|kind| kind.starts_with("aws:kms")),
+                "s3.kms_key_id is invalid without KMS: set s3.server_side_encryption to aws:kms"
+            );
+            builder =
+                builder.with_config("sse_kms_key_id".parse()?, one_line("s3.kms_key_id", &id)?);
         }
         let builder = builder
             .with_virtual_hosted_style_request(self.force_path_style == Some(false))

@@ -16,6 +16,28 @@ fn s3(store: &Receiver) -> Value {
 }
 
 #[tokio::test]
+async fn an_upload_asks_for_encryption_and_a_refusal_names_that_setting() {
+    let broker = Broker::start().await;
+    broker.publish("t", 0, ["7"]).await;
+    let store = Receiver::start(|_| (403, "<Code>AccessDenied</Code>".to_owned())).await;
+    let mut settings = s3(&store);
+    settings["server_side_encryption"] = json!("aws:kms");
+    settings["kms_key_id"] = json!("alias/lake");
+    let worker = Worker::sink(&broker, &entry("s3", "g", &settings));
+    worker
+        .assert_error("out", "unhealthy", "s3.server_side_encryption")
+        .await;
+    store.answer(accept);
+    broker.drained("g", "t").await;
+    let headers = store.accepted()[0].headers().clone();
+    assert_eq!(headers["x-amz-server-side-encryption"], "aws:kms");
+    assert_eq!(
+        headers["x-amz-server-side-encryption-aws-kms-key-id"],
+        "alias/lake"
+    );
+}
+
+#[tokio::test]
 async fn s3_upload_works_with_object_lock_in_another_region() {
     let broker = Broker::start().await;
     broker.publish("t", 0, ["7"]).await;
@@ -60,6 +82,8 @@ async fn the_error_names_a_setting_that_is_invalid_in_a_request() {
     let (broker, store) = (Broker::start().await, Receiver::start(accept).await);
     for (name, value) in [
         ("access_key_id", "two\nlines".to_owned()),
+        ("server_side_encryption", "kms".to_owned()),
+        ("kms_key_id", "without-encryption".to_owned()),
         ("endpoint", format!("{}/a b", store.url())),
     ] {
         let mut settings = s3(&store);

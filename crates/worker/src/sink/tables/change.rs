@@ -1,14 +1,15 @@
 //! Reads the records of the CDC sources.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::paths::Place;
+use super::paths::{self, Place};
+use super::row::{Cell, Operation, Row};
 use super::schema::{Columns, Schema};
 use crate::column_type::ColumnType;
 
@@ -38,6 +39,19 @@ struct Metadata<'a> {
     unchanged: Vec<String>,
     #[serde(borrow)]
     columns: Option<&'a RawValue>,
+    copy: Option<CopyField>,
+    #[serde(default)]
+    awaits_copy: bool,
+}
+
+#[derive(Deserialize)]
+struct CopyField {
+    position: String,
+    sequence: i64,
+    #[serde(default)]
+    end: bool,
+    #[serde(default)]
+    keyed: bool,
 }
 
 type Fields = BTreeMap<String, Option<String>>;
@@ -49,26 +63,30 @@ struct Update {
     after: Fields,
 }
 
-pub(super) enum Cell {
-    /// The record does not have the column.
-    Absent,
-    Null,
-    Text(String),
+/// The columns of a record.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Layout {
+    /// The name of the schema's folder.
+    pub(super) id: String,
+    pub(super) schema: Schema,
+    pub(super) numeric: BTreeSet<String>,
 }
 
-pub(super) struct Row {
-    pub(super) operation: &'static str,
-    /// One for each column.
-    pub(super) cells: Vec<Cell>,
-}
-
-pub(super) struct Change<'a> {
-    pub(super) record: &'a MessageData,
-    pub(super) key: Option<&'a str>,
+/// What a record says about its whole table.
+pub(super) struct Mark {
     pub(super) place: Place,
-    pub(super) time: Option<DateTime<Utc>>,
-    pub(super) transaction: Option<String>,
-    pub(super) snapshot: bool,
+    pub(super) is_copied: bool,
+    pub(super) awaits_copy: bool,
+    /// Where the record's copy began, if the source publishes its end.
+    pub(super) copy: Option<Place>,
+    /// The table's columns, if the record is that end.
+    pub(super) end: Option<Arc<Layout>>,
+}
+
+pub(super) struct Change {
+    pub(super) table: String,
+    pub(super) layout: Arc<Layout>,
+    pub(super) mark: Mark,
     /// One row, or two for an update without a key, because only the old values identify the row.
     pub(super) rows: Vec<Row>,
 }
@@ -76,16 +94,13 @@ pub(super) struct Change<'a> {
 #[derive(Default)]
 pub(super) struct Parser<'a> {
     /// A cache, indexed by `keyed` and by the text of `metadata.columns`, which most records repeat.
-    schemas: HashMap<(&'a str, bool), Rc<Schema>>,
+    schemas: HashMap<(&'a str, bool), Arc<Layout>>,
     pub(super) has_seen_untyped: bool,
 }
 
 impl<'a> Parser<'a> {
-    /// Returns the table, its columns and the change, or `None` if the record cannot be stored as a row.
-    pub(super) fn parse(
-        &mut self,
-        record: &'a MessageData,
-    ) -> Option<(String, Rc<Schema>, Change<'a>)> {
+    /// Returns `None` if the record cannot be stored as a row.
+    pub(super) fn parse(&mut self, record: &'a MessageData) -> Option<Change> {
         let event: Event<'a> = serde_json::from_slice(&record.value).ok()?;
         let key = record.key.as_deref().map(str::from_utf8).transpose().ok()?;
         let (data, metadata) = (event.data.get(), event.metadata);
@@ -98,20 +113,23 @@ impl<'a> Parser<'a> {
         }
         let fields = || serde_json::from_str::<Fields>(data).ok();
         let rows = match event.kind {
-            "insert" => vec![("insert", fields()?)],
-            "delete" => vec![("delete", fields()?)],
-            "truncate" => vec![("truncate", fields()?)],
+            "insert" => vec![(Operation::Insert, fields()?)],
+            "delete" => vec![(Operation::Delete, fields()?)],
+            "truncate" => vec![(Operation::Truncate, fields()?)],
             "update" => {
                 let Update { before, after } = serde_json::from_str(data).ok()?;
                 let before = key
                     .is_none()
-                    .then(|| ("before_update", before.unwrap_or_default()));
-                before.into_iter().chain([("update", after)]).collect()
+                    .then(|| (Operation::BeforeUpdate, before.unwrap_or_default()));
+                before
+                    .into_iter()
+                    .chain([(Operation::Update, after)])
+                    .collect()
             }
             _ => return None,
         };
         let keyed = key.is_some();
-        let schema = match (event.kind, metadata.columns) {
+        let layout = match (event.kind, metadata.columns) {
             ("truncate", _) => checked(Vec::new(), false, true)?,
             (_, Some(columns)) => self.typed(columns.get(), keyed)?,
             (operation, None) => {
@@ -126,22 +144,44 @@ impl<'a> Parser<'a> {
                 )?
             }
         };
-        let rows = rows
-            .into_iter()
-            .map(|(operation, fields)| row(&schema, operation, fields));
-        let change = Change {
-            record,
-            key,
-            place,
-            time: event.timestamp,
-            transaction: metadata.transaction_id,
-            snapshot: metadata.snapshot,
-            rows: rows.collect::<Option<_>>()?,
+        let row = |(operation, fields)| {
+            Some(Row {
+                operation,
+                place: place.clone(),
+                key: key.map(str::to_owned),
+                changed_at: event.timestamp.map(|time| time.timestamp_micros()),
+                transaction: metadata.transaction_id.clone(),
+                snapshot: metadata.snapshot,
+                partition: Some(record.partition.into()),
+                offset: Some(record.offset.cast_signed()),
+                published_at: record.timestamp,
+                cells: cells(&layout.schema, fields)?,
+            })
         };
-        Some((event.stream, schema, change))
+        let rows = rows.into_iter().map(row).collect::<Option<_>>()?;
+        let end = match &metadata.copy {
+            Some(copy) if copy.end => Some(self.typed(metadata.columns?.get(), copy.keyed)?),
+            _ => None,
+        };
+        let begin = |CopyField {
+                         position, sequence, ..
+                     }| Place { position, sequence };
+        let mark = Mark {
+            place,
+            is_copied: metadata.snapshot,
+            awaits_copy: metadata.awaits_copy,
+            copy: metadata.copy.map(begin).filter(Place::is_valid),
+            end,
+        };
+        Some(Change {
+            table: event.stream,
+            layout,
+            mark,
+            rows,
+        })
     }
 
-    fn typed(&mut self, columns: &'a str, keyed: bool) -> Option<Rc<Schema>> {
+    fn typed(&mut self, columns: &'a str, keyed: bool) -> Option<Arc<Layout>> {
         if let Some(schema) = self.schemas.get(&(columns, keyed)) {
             return Some(schema.clone());
         }
@@ -152,28 +192,33 @@ impl<'a> Parser<'a> {
 }
 
 /// Builds a schema. Refuses column names that no database allows and that SQL cannot express.
-fn checked(columns: Columns, keyed: bool, partial: bool) -> Option<Rc<Schema>> {
+fn checked(columns: Columns, keyed: bool, partial: bool) -> Option<Arc<Layout>> {
     let mut seen = BTreeSet::new();
     let is_valid = columns.len() <= MAX_COLUMNS
         && columns
             .iter()
             .all(|(name, _)| !name.is_empty() && !name.contains('\0') && seen.insert(name));
-    is_valid.then(|| {
-        Rc::new(Schema {
-            columns,
-            keyed,
-            partial,
-        })
-    })
+    let mut schema = is_valid.then_some(Schema {
+        columns,
+        keyed,
+        partial,
+    })?;
+    let numeric = schema.take_numeric();
+    let id = paths::schema(&schema).ok()?;
+    Some(Arc::new(Layout {
+        id,
+        schema,
+        numeric,
+    }))
 }
 
 /// Returns `None` if a field has no column in the schema, because its value would be lost.
-fn row(schema: &Schema, operation: &'static str, mut fields: Fields) -> Option<Row> {
+fn cells(schema: &Schema, mut fields: Fields) -> Option<Vec<Cell>> {
     let cell = |(name, _): &(String, ColumnType)| match fields.remove(name) {
         None => Cell::Absent,
         Some(None) => Cell::Null,
         Some(Some(text)) => Cell::Text(text),
     };
     let cells = schema.columns.iter().map(cell).collect();
-    fields.is_empty().then_some(Row { operation, cells })
+    fields.is_empty().then_some(cells)
 }

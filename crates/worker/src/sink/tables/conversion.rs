@@ -65,6 +65,20 @@ pub(super) fn convert(
     (value, text)
 }
 
+/// The same two expressions for the text of a `numeric`. `too_long` is the error for a value from before
+/// the column had that type, whose digits only a merge counts.
+pub(super) fn number(text: &str, to: &ColumnType, too_long: &str) -> (String, String) {
+    let value = from_text(text, to);
+    if *to == ColumnType::Float64 {
+        return (value, text.to_owned());
+    }
+    let is_finite = format!(r"regexp_full_match({text}, '-?\d+(\.\d*)?')");
+    (
+        format!("CASE WHEN {is_finite} THEN coalesce({value}, error({too_long})) END"),
+        format!("CASE WHEN NOT {is_finite} THEN {text} END"),
+    )
+}
+
 fn to_text(column: &str, kind: &ColumnType) -> String {
     match kind {
         ColumnType::Bytes => format!(r"'\x' || lower(hex({column}))"),

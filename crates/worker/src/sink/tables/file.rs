@@ -11,7 +11,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::{Type as Field, TypePtr};
 
-use super::change::{Cell, Change, Row};
+use super::row::{Cell, Row};
 use super::schema::Schema;
 use super::values::{self, Datum, MAX_INT64_PRECISION};
 use crate::column_type::ColumnType;
@@ -37,91 +37,112 @@ const OWN_COLUMNS: &str = "message change {
 }";
 
 /// The definition level of a value in a list or map. A key has one less, because it is required.
-const ELEMENT: i16 = 3;
+pub(super) const ELEMENT: i16 = 3;
 
-/// Returns the file, and the columns in which a value does not fit the column's type.
-pub(super) fn encode<'a>(
+/// Which of the sink's own columns a file has.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Own {
+    All,
+    OnlyUnfit,
+}
+
+pub(super) struct Writer<'a> {
     schema: &'a Schema,
-    changes: &[Change<'_>],
-    compression: Compression,
-) -> Result<(Vec<u8>, Vec<&'a str>)> {
-    let properties = WriterProperties::builder()
-        .set_compression(compression.codec())
-        .set_statistics_enabled(EnabledStatistics::Chunk)
-        .build();
-    let mut file = SerializedFileWriter::new(Vec::new(), message(schema)?, Arc::new(properties))?;
-    let mut group = file.next_row_group()?;
-    let rows: Vec<(&Change<'_>, &Row)> = changes
-        .iter()
-        .flat_map(|change| change.rows.iter().map(move |row| (change, row)))
-        .collect();
+    own: Own,
+    file: SerializedFileWriter<Vec<u8>>,
+}
 
-    let (mut unfit, mut unfit_columns) = (vec![Vec::new(); rows.len()], Vec::new());
-    for (index, (name, kind)) in schema.columns.iter().enumerate() {
-        let mut leaf = Leaf::default();
-        for ((_, row), unfit) in rows.iter().zip(&mut unfit) {
-            let Cell::Text(text) = &row.cells[index] else {
-                leaf.push(None);
-                continue;
-            };
-            let pushed = match kind {
-                ColumnType::List(scalar) => {
-                    values::list(scalar, text).map(|list| leaf.push_list(list, ELEMENT))
-                }
-                scalar => values::single(scalar, text).map(|value| leaf.push(Some(value))),
-            };
-            if pushed.is_none() {
-                leaf.push(None);
-                unfit.push((name.as_str(), text.as_str()));
-                unfit_columns.push(name.as_str());
-                unfit_columns.dedup();
-            }
-        }
-        leaf.write(&mut group)?;
+impl<'a> Writer<'a> {
+    pub(super) fn new(schema: &'a Schema, own: Own, compression: Compression) -> Result<Self> {
+        let properties = WriterProperties::builder()
+            .set_compression(compression.codec())
+            .set_statistics_enabled(EnabledStatistics::Chunk)
+            .build();
+        let file =
+            SerializedFileWriter::new(Vec::new(), message(schema, own)?, Arc::new(properties))?;
+        Ok(Self { schema, own, file })
     }
 
-    let own: [fn(&Change<'_>, &Row) -> Option<Datum>; 10] = [
-        |_, row| Some(row.operation.into()),
-        |change, _| Some(change.place.position.as_str().into()),
-        |change, _| Some(Datum::Int64(change.place.sequence)),
-        |change, _| change.key.map(Datum::from),
-        |change, _| Some(Datum::Int64(change.time?.timestamp_micros())),
-        |change, _| change.transaction.as_deref().map(Datum::from),
-        |change, _| Some(Datum::Boolean(change.snapshot)),
-        |change, _| Some(Datum::Int64(change.record.partition.into())),
-        |change, _| Some(Datum::Int64(change.record.offset.cast_signed())),
-        |change, _| Some(Datum::Int64(change.record.timestamp)),
+    /// Writes a row group. Returns the columns in which a value does not fit the column's type.
+    pub(super) fn write(&mut self, rows: &[Row]) -> Result<Vec<&'a str>> {
+        let mut group = self.file.next_row_group()?;
+        let (mut unfit, mut unfit_columns) = (vec![Vec::new(); rows.len()], Vec::new());
+        for (index, (name, kind)) in self.schema.columns.iter().enumerate() {
+            let mut leaf = Leaf::default();
+            for (row, unfit) in rows.iter().zip(&mut unfit) {
+                if let Some(text) = leaf.push_cell(kind, &row.cells[index]) {
+                    unfit.push((name.as_str(), text));
+                    unfit_columns.push(name.as_str());
+                    unfit_columns.dedup();
+                }
+            }
+            leaf.write(&mut group)?;
+        }
+        if self.own == Own::All {
+            write_origins(self.schema, rows, &mut group)?;
+        }
+        let [mut names, mut texts]: [Leaf; 2] = Default::default();
+        for unfit in &unfit {
+            names.push_list(
+                unfit.iter().map(|(name, _)| Some((*name).into())),
+                ELEMENT - 1,
+            );
+            texts.push_list(unfit.iter().map(|(_, text)| Some((*text).into())), ELEMENT);
+        }
+        names.write(&mut group)?;
+        texts.write(&mut group)?;
+        group.close()?;
+        Ok(unfit_columns)
+    }
+
+    /// The bytes so far. The caller may take some from their beginning.
+    pub(super) fn output(&mut self) -> &mut Vec<u8> {
+        self.file.inner_mut()
+    }
+
+    pub(super) fn finish(self) -> Result<Vec<u8>> {
+        Ok(self.file.into_inner()?)
+    }
+}
+
+/// Writes the sink's own columns before `_rivven_unfit`.
+fn write_origins(
+    schema: &Schema,
+    rows: &[Row],
+    group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
+) -> Result<()> {
+    let own: [fn(&Row) -> Option<Datum>; 10] = [
+        |row| Some(row.operation.name().into()),
+        |row| Some(row.place.position.as_str().into()),
+        |row| Some(Datum::Int64(row.place.sequence)),
+        |row| row.key.as_deref().map(Datum::from),
+        |row| row.changed_at.map(Datum::Int64),
+        |row| row.transaction.as_deref().map(Datum::from),
+        |row| Some(Datum::Boolean(row.snapshot)),
+        |row| row.partition.map(Datum::Int64),
+        |row| row.offset.map(Datum::Int64),
+        |row| Some(Datum::Int64(row.published_at)),
     ];
     for value in own {
         let mut leaf = Leaf::default();
-        for (change, row) in &rows {
-            leaf.push(value(change, row));
+        for row in rows {
+            leaf.push(value(row));
         }
-        leaf.write(&mut group)?;
+        leaf.write(group)?;
     }
-
-    let [mut absent, mut names, mut texts]: [Leaf; 3] = Default::default();
-    for ((_, row), unfit) in rows.iter().zip(&unfit) {
+    let mut absent = Leaf::default();
+    for row in rows {
         let columns = schema.columns.iter().zip(&row.cells);
         let columns = columns.filter(|(_, cell)| matches!(cell, Cell::Absent));
         absent.push_list(
             columns.map(|((name, _), _)| Some(name.as_str().into())),
             ELEMENT,
         );
-        names.push_list(
-            unfit.iter().map(|(name, _)| Some((*name).into())),
-            ELEMENT - 1,
-        );
-        texts.push_list(unfit.iter().map(|(_, text)| Some((*text).into())), ELEMENT);
     }
-    for leaf in [absent, names, texts] {
-        leaf.write(&mut group)?;
-    }
-    group.close()?;
-    Ok((file.into_inner()?, unfit_columns))
+    absent.write(group)
 }
 
-fn message(schema: &Schema) -> Result<TypePtr> {
+fn message(schema: &Schema, own: Own) -> Result<TypePtr> {
     let mut fields = Vec::new();
     for (name, (_, kind)) in schema.stored_names().iter().zip(&schema.columns) {
         fields.push(match kind {
@@ -138,7 +159,11 @@ fn message(schema: &Schema) -> Result<TypePtr> {
             scalar => primitive(name, scalar)?,
         });
     }
-    fields.extend_from_slice(parse_message_type(OWN_COLUMNS)?.get_fields());
+    let all = parse_message_type(OWN_COLUMNS)?;
+    match own {
+        Own::All => fields.extend_from_slice(all.get_fields()),
+        Own::OnlyUnfit => fields.extend(all.get_fields().last().cloned()),
+    }
     Ok(Field::group_type_builder("change")
         .with_fields(fields)
         .build()?
@@ -186,13 +211,31 @@ fn primitive(name: &str, scalar: &ColumnType) -> Result<TypePtr> {
 
 /// The values of one column, with Parquet's levels, which say where nulls and lists are.
 #[derive(Default)]
-struct Leaf {
-    values: Vec<Datum>,
-    definitions: Vec<i16>,
-    repetitions: Vec<i16>,
+pub(super) struct Leaf {
+    pub(super) values: Vec<Datum>,
+    pub(super) definitions: Vec<i16>,
+    pub(super) repetitions: Vec<i16>,
 }
 
 impl Leaf {
+    /// Appends a cell. Returns its text if the column does not hold exactly that value.
+    fn push_cell<'a>(&mut self, kind: &ColumnType, cell: &'a Cell) -> Option<&'a str> {
+        let pushed = match (cell, kind) {
+            (Cell::Absent | Cell::Null | Cell::Unfit(_), _) => None,
+            (Cell::Text(text), ColumnType::List(scalar)) => {
+                values::list(scalar, text).map(|list| self.push_list(list, ELEMENT))
+            }
+            (Cell::Text(text) | Cell::Rounded(text), scalar) => {
+                values::single(scalar, text).map(|value| self.push(Some(value)))
+            }
+        };
+        if pushed.is_none() {
+            self.push(None);
+        }
+        cell.text()
+            .filter(|_| pushed.is_none() || matches!(cell, Cell::Rounded(_)))
+    }
+
     /// Appends a value. `None` stands for a null value or a null list.
     fn push(&mut self, value: Option<Datum>) {
         self.definitions.push(value.is_some().into());

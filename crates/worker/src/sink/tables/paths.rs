@@ -1,17 +1,26 @@
 //! The names below the folder of a topic: `TABLE/columns-HASH/RANGE_POSITION_SEQUENCE.parquet`.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::schema::Schema;
 
 pub(super) const SCHEMA_PREFIX: &str = "columns-";
+pub(super) const VIEW: &str = "view.sql";
+pub(super) const INDEX: &str = "index.json";
+pub(super) const CURRENT: &str = "current/rows.parquet";
+/// The folder for pages of the index, and for the rows that a merge is sorting.
+pub(super) const WORK: &str = "work";
+/// Follows the name of a schema's folder, so that one pattern finds changes and merged rows.
+pub(super) const MERGED_SUFFIX: &str = ".merged";
 /// These two limits keep file names within 255 bytes, which MinIO and local copies of a bucket need.
 const MAX_TABLE_BYTES: usize = 200;
 const MAX_POSITION_BYTES: usize = 150;
 
-/// Where a change is in the database's log.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// Where a change is in the database's log. In JSON it is the text by which a view orders changes.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub(super) struct Place {
     pub(super) position: String,
     pub(super) sequence: i64,
@@ -27,9 +36,23 @@ impl Place {
     }
 }
 
-/// The newest change in an object, and the broker's timestamp of its last record. The timestamp breaks
-/// the tie if a source has published one change twice, with different settings.
-pub(super) type Newest = (Place, i64);
+impl From<Place> for String {
+    fn from(place: Place) -> Self {
+        format!("{}\u{1}{:019}", place.position, place.sequence)
+    }
+}
+
+impl TryFrom<String> for Place {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        let (position, sequence) = text.split_once('\u{1}').context("no sequence")?;
+        Ok(Self {
+            position: position.to_owned(),
+            sequence: sequence.parse()?,
+        })
+    }
+}
 
 /// The name of a table's folder and view. A hash is added if the name had to be changed, or if it has
 /// capitals, because DuckDB and some file systems ignore case.
@@ -63,7 +86,35 @@ pub(super) fn schema(schema: &Schema) -> Result<String> {
     ))
 }
 
-fn hash(bytes: &[u8]) -> String {
+/// The folder name of the schema of an object, from its name below the table's folder.
+pub(super) fn schema_of(name: &str) -> &str {
+    name.split(['.', '/']).next().unwrap_or_default()
+}
+
+/// It does not end in `.parquet`, so that queries for the changes of a table do not find it.
+pub(super) fn merged(schema: &str, merge: i64, number: u64) -> String {
+    format!("{schema}{MERGED_SUFFIX}/{merge}-{number}.part")
+}
+
+/// An object without rows, because DuckDB fails if a pattern matches nothing.
+pub(super) fn placeholder(schema: &str) -> String {
+    format!("{schema}{MERGED_SUFFIX}/0.part")
+}
+
+pub(super) fn sorting(merge: i64, number: u64) -> String {
+    format!("{WORK}/{merge}-{number}.part")
+}
+
+pub(super) fn page(merge: i64, content: &[u8]) -> String {
+    format!("{WORK}/{merge}-{}.json", &hash(content)[..16])
+}
+
+/// The number of the merge in a name from [`merged`], [`sorting`] or [`page`].
+pub(super) fn merge_of(name: &str) -> Option<i64> {
+    name.split_once('/')?.1.split_once('-')?.0.parse().ok()
+}
+
+pub(super) fn hash(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }
 
@@ -76,8 +127,9 @@ pub(super) fn file(range: &str, newest: &Place) -> String {
     )
 }
 
-/// Parses a name that [`file`] created.
-pub(super) fn newest(file: &str) -> Option<Newest> {
+/// The newest change and the time of the last record, if [`file`] has named the object.
+pub(super) fn newest(name: &str) -> Option<(Place, i64)> {
+    let file = name.rsplit('/').next()?;
     let (range, place) = file.strip_suffix(".parquet")?.split_once('_')?;
     let (position, sequence) = place.rsplit_once('_')?;
     let mut parts = position.split('~');
@@ -91,16 +143,7 @@ pub(super) fn newest(file: &str) -> Option<Newest> {
         position: String::from_utf8(bytes).ok()?,
         sequence: sequence.parse().ok()?,
     };
-    Some((
-        place,
-        range
-            .splitn(4, '-')
-            .last()?
-            .split('-')
-            .next()?
-            .parse()
-            .unwrap_or(0),
-    ))
+    Some((place, range.split('-').nth(3)?.parse().unwrap_or(0)))
 }
 
 fn escape(position: &str) -> String {

@@ -1,13 +1,13 @@
 //! The columns of a table at one time, with the types that `metadata.columns` names.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::column_type::ColumnType;
 
 /// The names of the sink's own columns begin with this.
-pub(super) const RESERVED: &str = "_rivven_";
+const RESERVED: &str = "_rivven_";
 
 pub(super) type Columns = Vec<(String, ColumnType)>;
 
@@ -25,6 +25,34 @@ impl Schema {
     /// Whether this schema can serve as the columns of a view.
     pub(super) fn describes_table(&self) -> bool {
         !self.partial && !self.columns.is_empty()
+    }
+
+    pub(super) fn is_of_truncates(&self) -> bool {
+        self.partial && self.columns.is_empty()
+    }
+
+    /// Whether the table had no such column at that time.
+    pub(super) fn lacks(&self, name: &str) -> bool {
+        !self.partial && self.find(name).is_none()
+    }
+
+    /// Makes each `numeric` text, and returns the names of those that are no lists. Earlier sources
+    /// called them `text`, and their objects must stay in the folder that loaded views read.
+    pub(super) fn take_numeric(&mut self) -> BTreeSet<String> {
+        let mut numeric = BTreeSet::new();
+        for (name, kind) in &mut self.columns {
+            match kind {
+                ColumnType::Numeric => {
+                    numeric.insert(name.clone());
+                    *kind = ColumnType::Text;
+                }
+                ColumnType::List(element) if **element == ColumnType::Numeric => {
+                    **element = ColumnType::Text;
+                }
+                _ => {}
+            }
+        }
+        numeric
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {

@@ -3,27 +3,24 @@
 //! Inside it, the table's columns are `value1`, `value2` and so on, so that no name collides.
 //! `text1` is the text of a value that does not fit.
 
-use std::collections::BTreeMap;
-
-use super::conversion::{convert, type_name};
+use super::conversion::{convert, number, type_name};
+use super::index::{COPY, Index};
+use super::paths::{INDEX, VIEW, WORK};
 use super::schema::Schema;
 
-/// The remedy that every error message of a view suggests.
-const COPY: &str = "copy the table again with rivven-worker copy";
-
-/// The first line of a view. The sink reads it to learn which schema a stored view uses.
-pub(super) fn header(current: &str) -> String {
-    format!("-- Written by rivven-worker for DuckDB, with the columns in {current}.json.\n")
+/// Whether a view is from a worker that keeps no index.
+pub(super) fn is_without_index(view: &[u8]) -> bool {
+    view.starts_with(b"-- Written by rivven-worker for DuckDB, with the columns in ")
 }
 
 pub(super) struct View<'a> {
     pub(super) name: &'a str,
     /// The address of the table's folder.
     pub(super) url: &'a str,
-    /// The table's schemas, by folder name.
-    pub(super) schemas: &'a BTreeMap<String, Schema>,
-    pub(super) current_id: &'a str,
+    pub(super) index: &'a Index,
     pub(super) current: &'a Schema,
+    /// `current` with the types that readers get.
+    pub(super) shown: &'a Schema,
 }
 
 impl View<'_> {
@@ -34,22 +31,30 @@ impl View<'_> {
             identifier(&format!("{}+unfit", self.name)),
         );
         let sources: Vec<_> = self
-            .schemas
-            .iter()
+            .index
+            .schemas()
             .map(|(id, schema)| self.source(id, schema))
             .collect();
-        let (header, sources) = (header(self.current_id), sources.join("\n  UNION ALL\n"));
+        let (version, listed, check) = (&self.index.view, self.listed(), self.check());
+        let sources = sources.join("\n  UNION ALL\n");
         let (live, guard) = (self.each(|n, name| self.live(n, name)), self.guard());
         let rows = if self.current.keyed {
             self.by_key()
         } else {
             self.by_values()
         };
-        let values = self.each(|n, _| {
-            let kind = type_name(&self.current.columns[n - 1].1);
-            format!("value{n}::{kind} AS {}", identifier(&stored[n - 1]))
+        let failures = self.each(|n, _| {
+            let kind = type_name(&self.shown.columns[n - 1].1);
+            format!("failure::{kind} AS {}", identifier(&stored[n - 1]))
         });
-        let texts = self.each(|n, name| format!("{{'key': {}, 'value': text{n}}}", literal(name)));
+        let values = self.each(|n, _| self.result(n).0);
+        let texts = self.each(|n, name| {
+            format!(
+                "{{'key': {}, 'value': {}}}",
+                literal(name),
+                self.result(n).1
+            )
+        });
         let columns = self.each(|n, _| {
             format!(
                 "{} AS {}",
@@ -58,31 +63,39 @@ impl View<'_> {
             )
         });
         format!(
-            "{header}
+            "-- Written by rivven-worker for DuckDB. Version {version}.
+
 -- The current rows. A value that does not fit its type is NULL, and _rivven_unfit has its text.
 CREATE OR REPLACE VIEW {with_unfit} AS
-WITH RECURSIVE stored AS (
+WITH RECURSIVE {listed}, stored AS MATERIALIZED (
 {sources}
 ), changes AS (
-  -- Each change once.
+  -- Each change once, from the last truncate to the beginning of an unfinished copy.
   SELECT *, log_position || chr(1) || lpad(log_sequence::VARCHAR, 19, '0') AS place FROM stored
-  QUALIFY row_number() OVER (PARTITION BY log_position, log_sequence, operation ORDER BY published_at DESC) = 1
-), truncated AS (
-  SELECT coalesce(max(place), '') FROM changes WHERE operation = 'truncate'
-), live AS (
-  -- Those after the last truncate, without the values of columns that were dropped later.
-  SELECT operation, log_position, log_sequence, place, row_key, absent,
-    {live}
-  FROM changes
-  WHERE place > (FROM truncated) AND CASE
+  WHERE place > (SELECT floor FROM state) AND coalesce(place < (SELECT ceiling FROM state), true)
+  QUALIFY row_number() OVER (PARTITION BY log_position, log_sequence, operation ORDER BY is_tombstone DESC, len(absent), published_at DESC) = 1
+), checked AS MATERIALIZED (
+  SELECT CASE
+{check}
 {guard}
-    ELSE true END
+    END::VARCHAR AS failure
+), live AS (
+  -- Without the values of columns that were dropped later.
+  SELECT operation, log_position, log_sequence, place, row_key, absent, is_tombstone,
+    {live}
+  FROM changes WHERE (FROM checked) IS NULL
 ), {rows}
+-- This has no row. It makes a query fail even if DuckDB knows that no change matches its filter.
+SELECT
+    {failures},
+  failure::MAP(VARCHAR, VARCHAR) AS _rivven_unfit
+FROM checked WHERE failure IS NOT NULL
+UNION ALL
 SELECT
     {values},
   map_from_entries([entry FOR entry IN [
     {texts}
-  ] IF entry.value IS NOT NULL]) AS _rivven_unfit
+  ] IF entry.value IS NOT NULL])
 FROM current_rows;
 
 -- The same rows with only the table's columns.
@@ -90,8 +103,71 @@ CREATE OR REPLACE VIEW {name} AS
 SELECT
     {columns}
 FROM {with_unfit};
+
+-- DuckDB skips the objects that are merged only if it needs at most this many others.
+SET dynamic_or_filter_threshold = 10000;
 "
         )
+    }
+
+    /// Reads the index, at each query.
+    fn listed(&self) -> String {
+        let path = |name: &str| literal(&format!("{}/{name}", self.url));
+        let (index, pages) = (path(INDEX), path(&format!("{WORK}/*.json")));
+        let entries = r#"'[{"name": "VARCHAR", "newest": "VARCHAR", "listed_at": "BIGINT"}]'"#;
+        let folders = self.folders(|_| true).unwrap_or_default();
+        format!(
+            "state AS MATERIALIZED (
+  SELECT content::JSON AS fields, left(filename, -length('{INDEX}')) AS root, fields->>'floor' AS floor, fields->>'$.copy.ceiling' AS ceiling
+  FROM read_text({index})
+), pages AS MATERIALIZED (
+  SELECT page.name, content FROM (SELECT root, unnest(from_json(fields->'pages', {entries})) AS page FROM state)
+  LEFT JOIN read_text({pages}) ON filename = root || page.name
+), listed AS MATERIALIZED (
+  SELECT root || entry.name AS path, entry.listed_at, regexp_extract(entry.name, '^[^./]+') AS folder
+  FROM state, (SELECT unnest(from_json(entries, {entries})) AS entry FROM (
+    SELECT unnest([(fields->'changes'), (fields->'rows'), (fields->'tombstones')]) AS entries FROM state
+    UNION ALL SELECT content::JSON FROM pages))
+  WHERE entry.newest > floor AND {folders}
+)"
+        )
+    }
+
+    /// SQL that makes the view fail if it is outdated, or would lack rows.
+    fn check(&self) -> String {
+        let (name, version) = (self.name, literal(&self.index.view));
+        let view = literal(&format!("{}/{VIEW}", self.url));
+        let fail = |message: String| literal(&format!("{name} {message}"));
+        let no_index = fail(format!("has no {INDEX}: restore it, or {COPY}"));
+        let incomplete = fail("is incomplete, because ".into());
+        let outdated = fail(format!("has changed: load {VIEW} again"));
+        let lacks = fail(format!(
+            "lacks an object: repeat the query, and if it fails again, restore the object or {COPY}: "
+        ));
+        // DuckDB finds the objects before it reads the index, which may list newer ones by then.
+        let missing = "(SELECT min(path) FROM (SELECT name AS path FROM pages WHERE content IS NULL
+        UNION ALL SELECT path FROM listed ANTI JOIN stored USING (path) WHERE listed_at <= epoch_ms(now())))";
+        format!(
+            "    WHEN NOT EXISTS (FROM state) THEN error({no_index})
+    WHEN (SELECT fields->>'problem' FROM state) IS NOT NULL THEN error({incomplete} || (SELECT fields->>'problem' FROM state))
+    WHEN (SELECT fields->>'view' FROM state) <> {version} OR EXISTS (FROM read_text({view}) WHERE NOT contains(content, {version}))
+      THEN error({outdated})
+    WHEN {missing} IS NOT NULL
+      THEN error({lacks} || {missing})"
+        )
+    }
+
+    /// The value of a column in the view, and its text in `_rivven_unfit`.
+    fn result(&self, n: usize) -> (String, String) {
+        let (name, kind) = &self.shown.columns[n - 1];
+        if *kind == self.current.columns[n - 1].1 {
+            return (format!("value{n}::{}", type_name(kind)), format!("text{n}"));
+        }
+        let too_long = literal(&format!(
+            "{} has more digits in {name} than its type: after the next merge, load {VIEW} again",
+            self.name
+        ));
+        number(&format!("value{n}"), kind, &too_long)
     }
 
     /// A list with an entry for each column, from its number and name.
@@ -119,12 +195,14 @@ FROM {with_unfit};
             };
             format!("{value} AS value{n}, {text} AS text{n}")
         });
-        let files = literal(&format!("{}/{id}/**/*.parquet", self.url));
+        let files = literal(&format!("{}/{id}*/**/[0-9]*", self.url));
         format!(
             "  SELECT {} AS folder, _rivven_operation AS operation, _rivven_position AS log_position, _rivven_sequence AS log_sequence,
-    _rivven_published_at AS published_at, _rivven_snapshot AS is_copied, _rivven_key AS row_key, _rivven_absent AS absent,
+    _rivven_published_at AS published_at, _rivven_snapshot AS is_copied, _rivven_absent AS absent, _rivven_path AS path,
+    _rivven_offset IS NULL AS is_tombstone, if(_rivven_offset IS NULL, _rivven_key, sha256(_rivven_key)) AS row_key,
     {columns}
-  FROM read_parquet({files}, hive_partitioning = false) AS file",
+  FROM read_parquet({files}, hive_partitioning = false, filename = '_rivven_path') AS file
+  WHERE _rivven_path IN (SELECT listed.path FROM listed)",
             literal(id)
         )
     }
@@ -132,11 +210,18 @@ FROM {with_unfit};
     /// A column that is added again does not get its old values back.
     fn live(&self, n: usize, name: &str) -> String {
         let text = format!("CASE WHEN value{n} IS NULL THEN text{n} END");
-        let Some(folders) = self.folders(|schema| !schema.partial && schema.find(name).is_none())
-        else {
+        let without = self
+            .index
+            .schemas()
+            .filter(|(_, schema)| schema.lacks(name));
+        let places: Vec<_> = without
+            .map(|(id, _)| format!("fields->>'/versions/{id}/shown/place'"))
+            .collect();
+        if places.is_empty() {
             return format!("value{n}, {text} AS text{n}");
-        };
-        let dropped = format!("place <= (SELECT max(place) FROM changes WHERE {folders})");
+        }
+        let places = places.join(", ");
+        let dropped = format!("place <= (SELECT greatest({places}) FROM state)");
         format!(
             "CASE WHEN {dropped} THEN NULL ELSE value{n} END AS value{n},
     CASE WHEN {dropped} THEN NULL ELSE {text} END AS text{n}"
@@ -145,7 +230,7 @@ FROM {with_unfit};
 
     /// An SQL condition that selects the folders whose schema matches, or `None` if there are none.
     fn folders(&self, matches: impl Fn(&Schema) -> bool) -> Option<String> {
-        let schemas = self.schemas.iter().filter(|(_, schema)| matches(schema));
+        let schemas = self.index.schemas().filter(|(_, schema)| matches(schema));
         let ids: Vec<_> = schemas.map(|(id, _)| literal(id)).collect();
         (!ids.is_empty()).then(|| format!("folder IN ({})", ids.join(", ")))
     }
@@ -155,9 +240,8 @@ FROM {with_unfit};
     fn guard(&self) -> String {
         let name = self.name;
         let fail = |condition: &str, message: String| {
-            // Use a subquery, because a user's filter could hide the bad change from a per-row check.
             format!(
-                "    WHEN EXISTS (FROM changes WHERE place > (FROM truncated) AND ({condition}))\n      THEN error({})",
+                "    WHEN EXISTS (FROM changes WHERE {condition})\n      THEN error({})",
                 literal(&message)
             )
         };
@@ -173,17 +257,7 @@ FROM {with_unfit};
         if self.current.keyed {
             return mixed;
         }
-        // For a delete without types, only the other schemas show whether it has the whole row.
-        let is_whole = |delete: &Schema| {
-            let mut tables = self.schemas.values().filter(|schema| !schema.partial);
-            tables.any(|table| {
-                table
-                    .columns
-                    .iter()
-                    .all(|(name, _)| delete.find(name).is_some())
-            })
-        };
-        let untyped = self.folders(|schema| schema.partial && !is_whole(schema));
+        let untyped = self.folders(|schema| !self.index.has_whole_rows(schema));
         let incomplete = fail(
             &format!(
                 "len(absent) > 0 OR {}",
@@ -244,7 +318,7 @@ FROM {with_unfit};
     sum(step) OVER (PARTITION BY
     {columns}
     ORDER BY place, step) AS copies
-  FROM live
+  FROM live WHERE NOT is_tombstone
 ), current_rows AS (
   SELECT * FROM counted
   QUALIFY step = 1 AND copies = min(copies) OVER (PARTITION BY

@@ -12,7 +12,7 @@ use crate::sink::readable::has_lone_surrogate;
 
 /// A decimal with more digits is stored in 16 bytes.
 pub(super) const MAX_INT64_PRECISION: u8 = 18;
-const MICROS_PER_DAY: i64 = 86_400_000_000;
+pub(super) const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 pub(super) enum Datum {
     Boolean(bool),
@@ -178,7 +178,7 @@ fn timestamp(text: &str, zone: &str) -> Option<i64> {
         .checked_add(micros_of_day(time)?)
 }
 
-fn hex(text: &str) -> Option<Vec<u8>> {
+pub(super) fn hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
     text.as_bytes().chunks(2).map(byte).collect()

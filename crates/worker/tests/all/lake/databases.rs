@@ -70,7 +70,7 @@ const TABLES: [(&str, &str); 4] = [
     (
         "films",
         "id INTEGER, code VARCHAR, released INTEGER, rating VARCHAR, features VARCHAR[], words VARCHAR, rate DECIMAL(6,2), \
-         exact VARCHAR, minutes SMALLINT, picture BLOB, story VARCHAR, active BOOLEAN, added DATE",
+         exact DOUBLE, minutes SMALLINT, picture BLOB, story VARCHAR, active BOOLEAN, added DATE",
     ),
     (
         "payments",
@@ -131,7 +131,7 @@ fn has_copied(report: &Value) -> bool {
 fn start(broker: &Broker, lake: &Lake, mut source: Value) -> Worker {
     source["config"]["include_types"] = json!(true);
     source["config"]["ordering"] = json!("row");
-    let mut sink = lake.sink("cdc.events");
+    let mut sink = lake.merging_sink("cdc.events");
     sink["config"]["flush_interval_secs"] = json!(1);
     Worker::start(
         broker,
@@ -190,7 +190,7 @@ const MARIADB: [Column; 22] = [
     ("bigint", "BIGINT", "-9223372036854775807"),
     ("bigint unsigned", "UBIGINT", "18446744073709551615"),
     ("decimal(38,4)", "DECIMAL(38,4)", "-1234567890123456789012345678901234.5"),
-    ("decimal(65,2)", "VARCHAR", "0.5"),
+    ("decimal(65,2)", "DECIMAL(38,9)", "0.5"),
     ("float", "FLOAT", "0.1"),
     ("double", "DOUBLE", "1e-300"),
     ("date", "DATE", "'1000-01-01'"),

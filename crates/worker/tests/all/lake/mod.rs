@@ -1,7 +1,10 @@
 //! The object sinks with `layout: tables`, read by DuckDB.
 
 mod databases;
+mod gate;
+mod merges;
 mod records;
 mod rows;
 mod schemas;
 mod values;
+mod whole;

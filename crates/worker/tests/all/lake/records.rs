@@ -4,7 +4,7 @@ use rivven_protocol::{BatchRecord, Request};
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
-use crate::support::lake::Lake;
+use crate::support::lake::{Check, Lake};
 use crate::support::worker::Worker;
 
 /// The key is the column `id`, if there is one. With `null` for `columns`, records have no types.
@@ -17,7 +17,55 @@ pub(super) fn table(name: &str, columns: Value) -> Table<'_> {
     Table { name, columns }
 }
 
+/// The folder of the changes of [`films`].
+pub(super) const FILMS: &str = "tables/t/films/columns-05b4728f91560102";
+
+pub(super) fn films() -> Table<'static> {
+    table("films", json!([["id", "int32"], ["v", "text"]]))
+}
+
+pub(super) fn row(id: u32, v: &str) -> Value {
+    json!({ "id": id.to_string(), "v": v })
+}
+
+fn edit_metadata(record: &mut BatchRecord, edit: impl FnOnce(&mut Value)) {
+    let mut event: Value = serde_json::from_slice(&record.value).unwrap();
+    edit(&mut event["metadata"]);
+    record.value = event.to_string().into();
+}
+
 impl Table<'_> {
+    /// A truncate at `place`, and an insert for each row. The last record is marked as the end.
+    pub(super) fn copy(&self, place: u32, rows: &[Value]) -> Vec<BatchRecord> {
+        let mut records = vec![self.change(place, "truncate", json!({}))];
+        records.extend(
+            rows.iter()
+                .zip(place + 1..)
+                .map(|(row, at)| self.insert(at, row.clone())),
+        );
+        let mut begin = None;
+        for (index, record) in records.iter_mut().enumerate() {
+            edit_metadata(record, |metadata| {
+                metadata["copy"] = begin.get_or_insert_with(|| metadata.clone()).clone();
+                metadata["snapshot"] = json!(true);
+                if index == rows.len() {
+                    metadata["copy"]["end"] = json!(true);
+                    metadata["copy"]["keyed"] = json!(true);
+                    metadata["columns"] = self.columns.clone();
+                }
+            });
+        }
+        records
+    }
+
+    pub(super) fn awaiting_copy(&self, place: u32, row: Value) -> BatchRecord {
+        let mut record = self.insert(place, row);
+        edit_metadata(&mut record, |metadata| {
+            metadata["awaits_copy"] = json!(true);
+        });
+        record
+    }
+
     /// Builds a change record. Ten consecutive values of `place` share a log position, as in a
     /// transaction.
     pub(super) fn change(&self, place: u32, kind: &str, data: Value) -> BatchRecord {
@@ -50,9 +98,33 @@ impl Table<'_> {
     }
 }
 
+/// Moves the sink's group in the first partition.
+pub(super) async fn commit(broker: &Broker, offset: u64) {
+    let (consumer_group, topic) = ("tables".into(), "t".into());
+    broker
+        .request(Request::CommitOffset {
+            consumer_group,
+            topic,
+            partition: 0,
+            offset,
+        })
+        .await;
+}
+
+pub(super) async fn expire(broker: &Broker, partition: u32, before: u64) {
+    let (topic, partition_offsets) = ("t".into(), vec![(partition, before)]);
+    broker
+        .request(Request::DeleteRecords {
+            topic,
+            partition_offsets,
+        })
+        .await;
+}
+
 /// The topic `t` with two partitions, and a worker that stores it.
 pub(super) struct Pipeline {
     pub(super) worker: Worker,
+    pub(super) sink: Value,
     pub(super) lake: Lake,
     pub(super) broker: Broker,
 }
@@ -67,9 +139,33 @@ impl Pipeline {
         let worker = Worker::sink(&broker, &sink);
         Self {
             worker,
+            sink,
             lake,
             broker,
         }
+    }
+
+    /// Replaces the worker by one with the present `sink`, and waits until it has stored the topic.
+    pub(super) async fn restart(&mut self) {
+        self.worker.process.kill();
+        self.worker = Worker::sink(&self.broker, &self.sink);
+        self.worker.running("out").await;
+        self.broker.drained("tables", "t").await;
+    }
+
+    /// Turns on merging and deleting, and waits for both.
+    pub(super) async fn merge(&mut self) {
+        self.sink["config"]["merge_interval_secs"] = json!(1);
+        self.sink["config"]["delete_merged"] = json!(true);
+        self.restart().await;
+        self.lake.merged().await;
+    }
+
+    /// A merge must not change what views show.
+    pub(super) async fn assert_before_and_after_merge(&mut self, checks: &[Check]) {
+        self.lake.assert(checks).await;
+        self.merge().await;
+        self.lake.assert(checks).await;
     }
 
     pub(super) async fn publish(&self, partition: u32, records: impl Into<Vec<BatchRecord>>) {

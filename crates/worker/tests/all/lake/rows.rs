@@ -140,7 +140,7 @@ async fn no_changes(pipeline: &Pipeline) -> Check {
 
 #[tokio::test]
 async fn a_view_shows_the_current_rows_or_fails_with_the_reason() {
-    let pipeline = Pipeline::start("none").await;
+    let mut pipeline = Pipeline::start("none").await;
     let mut checks = vec![with_a_key(&pipeline).await, no_changes(&pipeline).await];
     checks.extend(without_a_key(&pipeline).await);
     checks.extend(without_types(&pipeline).await);
@@ -157,6 +157,24 @@ async fn a_view_shows_the_current_rows_or_fails_with_the_reason() {
         .lake
         .assert(&[rows("hidden", json!([["2"]]))])
         .await;
+
+    // A merge refuses the same tables, and keeps the objects with the values of a changed key.
+    pipeline.sink = pipeline.lake.merging_sink("t");
+    pipeline.restart().await;
+    pipeline
+        .worker
+        .process
+        .logs("the merge of tables/t/films waits")
+        .await;
+    let report = pipeline
+        .worker
+        .reports("out", |it| !it["stale_tables"][2].is_null())
+        .await;
+    let stale = [0, 1, 2].map(|n| &report["stale_tables"][n]["table"]);
+    assert_eq!(stale, ["mixed", "overtaken", "untyped"]);
+    pipeline.worker.process.kill();
+    checks.retain(|(query, _)| !query.contains("hidden"));
+    pipeline.lake.assert(&checks).await;
 }
 
 #[tokio::test]
@@ -179,6 +197,9 @@ async fn memory_does_not_grow_with_the_number_of_tables() {
         }
         peaks.push(pipeline.worker.process.peak_mib());
     }
-    assert_eq!(pipeline.lake.objects().await.len(), 2 * 3 * count as usize);
+    assert_eq!(
+        pipeline.lake.objects().await.len(),
+        1 + 2 * 5 * count as usize
+    );
     assert!(peaks[1] < peaks[0] + 16, "{peaks:?}");
 }

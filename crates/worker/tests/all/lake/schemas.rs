@@ -39,7 +39,7 @@ async fn view(pipeline: &Pipeline) -> ObjectMeta {
 
 #[tokio::test]
 async fn a_column_type_change_converts_old_values_only_if_lossless() {
-    let pipeline = Pipeline::start("none").await;
+    let mut pipeline = Pipeline::start("none").await;
     let (mut old, mut new) = (vec![json!(["id", "int32"])], vec![json!(["id", "int32"])]);
     let (mut row, mut checks) = (json!({ "id": "1" }), Vec::new());
     checks.push((
@@ -60,6 +60,10 @@ async fn a_column_type_change_converts_old_values_only_if_lossless() {
         table("t", new.into()).insert(1, json!({ "id": "2" })),
     ];
     pipeline.store(0, changes).await;
+    pipeline.lake.assert(&checks).await;
+    // A merge writes the text of a list as the database does.
+    checks.last_mut().unwrap().1 = json!([[null, "{1.5}"]]);
+    pipeline.merge().await;
     pipeline.lake.assert(&checks).await;
 }
 
@@ -82,7 +86,8 @@ async fn the_view_has_the_newest_columns_when_changes_arrive_out_of_order() {
     let folder = "tables/t/orders/columns-78fccd62ce826b07";
     let name = format!("0-{0:020}-{0:020}-{time}_~7E0000000000001~2F00000001_5", 0);
     let names = [format!("{folder}.json"), format!("{folder}/{name}.parquet")];
-    assert_eq!(pipeline.lake.minio.names().await[..2], names);
+    let stored = pipeline.lake.minio.names().await;
+    assert!(names.iter().all(|name| stored.contains(name)), "{stored:?}");
 
     // The column is dropped and added again, and the change in between arrives last, after a kill.
     pipeline
@@ -99,12 +104,14 @@ async fn the_view_has_the_newest_columns_when_changes_arrive_out_of_order() {
     let expected = json!([["1", null], ["2", null], ["3", "added"]]);
     pipeline.lake.assert(&[rows("orders", expected)]).await;
 
-    // A batch is not committed while its view cannot be written.
+    // A batch is not committed while its index cannot be written.
     let (store, objects) = (&pipeline.lake.store, pipeline.lake.objects().await);
     let mut paths = objects.iter().map(|object| &object.location);
-    let schema = paths.find(|path| path.extension() == Some("json")).unwrap();
-    let content = store.get(schema).await.unwrap().bytes().await.unwrap();
-    store.put(schema, "damaged".into()).await.unwrap();
+    let index = paths
+        .find(|path| path.filename() == Some("index.json"))
+        .unwrap();
+    let content = store.get(index).await.unwrap().bytes().await.unwrap();
+    store.put(index, "damaged".into()).await.unwrap();
     let row = json!({ "id": "4", "note": Value::Null, "n": "5" });
     pipeline.publish(1, [newest.insert(40, row)]).await;
     pipeline
@@ -113,7 +120,7 @@ async fn the_view_has_the_newest_columns_when_changes_arrive_out_of_order() {
         .await;
     pipeline.worker.process.kill();
     assert_eq!(pipeline.broker.committed("tables", "t", 1).await, Some(1));
-    store.put(schema, content.into()).await.unwrap();
+    store.put(index, content.into()).await.unwrap();
     pipeline.worker.process.restart();
     pipeline.broker.drained("tables", "t").await;
 
@@ -138,5 +145,5 @@ async fn the_view_has_the_newest_columns_when_changes_arrive_out_of_order() {
         columns("orders", "id BIGINT, note VARCHAR, n SMALLINT"),
         rows("orders", expected),
     ];
-    pipeline.lake.assert(&checks).await;
+    pipeline.assert_before_and_after_merge(&checks).await;
 }

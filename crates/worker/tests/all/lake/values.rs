@@ -85,7 +85,7 @@ async fn types(pipeline: &Pipeline) -> Vec<Check> {
     pipeline.store(0, records.collect::<Vec<_>>()).await;
     let result = r#"CREATE TABLE result AS FROM "types+unfit""#;
     checks.insert(0, (result.to_owned(), json!([[7]])));
-    let stored = "(SELECT COLUMNS('^(id|c[0-9]+)$') FROM 'tables/t/types/**/*.parquet')";
+    let stored = "(SELECT COLUMNS('^(id|c[0-9]+)$') FROM 'tables/t/types/**/[0-9r]*.parquet')";
     checks.extend(["types", stored].map(|of| columns(of, &types.join(", "))));
     checks
 }
@@ -158,10 +158,13 @@ async fn names(pipeline: &Pipeline) -> Vec<Check> {
 
 #[tokio::test]
 async fn views_preserve_values_of_all_types_with_any_table_or_column_name() {
-    let pipeline = Pipeline::start("hour").await;
+    let mut pipeline = Pipeline::start("hour").await;
     let checks = [types(&pipeline).await, names(&pipeline).await].concat();
-    pipeline.lake.assert(&checks).await;
     let log = pipeline.worker.process.log();
+    pipeline.assert_before_and_after_merge(&checks).await;
+    let mut readers = pipeline.lake.readers();
+    assert_eq!(readers.pyarrow("types").await.unwrap().len(), 7);
+    assert_eq!(readers.polars("types").await.unwrap().len(), 7);
     assert_eq!(
         log.matches(r#"the column "c7" of "types" has a value that does not fit"#)
             .count(),

@@ -1,0 +1,171 @@
+//! What a sink remembers about its tables. All writes of an index pass here, one at a time for each.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use chrono::Utc;
+use object_store::path::Path;
+
+use super::folder::Folder;
+use super::index::Index;
+use super::ledger::Offsets;
+use super::paths::Place;
+use super::table::Table;
+use super::uploads::Uploads;
+use crate::status::{StaleTable, Status};
+
+struct Known {
+    folder: Folder,
+    has_index: bool,
+    /// The version of the stored view. It is locked during an update.
+    view: Arc<tokio::sync::Mutex<Option<String>>>,
+    /// Since when a merge has had something to do.
+    changed_at: Option<i64>,
+    stale: Option<StaleTable>,
+    /// The beginning of a copy that has ended, and offsets that are after all its rows.
+    ended: Option<(Place, Option<Offsets>)>,
+}
+
+pub(super) struct Catalog {
+    /// The address of the bucket for DuckDB.
+    url: String,
+    tables: Mutex<BTreeMap<Path, Known>>,
+    pub(super) uploads: tokio::sync::Mutex<Uploads>,
+    pub(super) status: OnceLock<Arc<Status>>,
+}
+
+impl Catalog {
+    pub(super) fn new(url: String) -> Self {
+        Self {
+            url,
+            tables: Mutex::default(),
+            uploads: tokio::sync::Mutex::default(),
+            status: OnceLock::new(),
+        }
+    }
+
+    fn tables(&self) -> MutexGuard<'_, BTreeMap<Path, Known>> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the index of a table, and returns it.
+    pub(super) async fn update(
+        &self,
+        folder: &Folder,
+        change: impl FnOnce(&mut Table) -> Result<()>,
+    ) -> Result<Index> {
+        let new = || Known {
+            folder: folder.clone(),
+            has_index: false,
+            view: Arc::default(),
+            changed_at: None,
+            stale: None,
+            ended: None,
+        };
+        let view = Arc::clone(
+            &self
+                .tables()
+                .entry(folder.path.clone())
+                .or_insert_with(new)
+                .view,
+        );
+        let mut view = view.lock().await;
+        // Forget it first, because a failed or cancelled write may still take effect.
+        let known_view = view.take();
+        let update = async {
+            let mut table = Table::read(folder.clone()).await?;
+            if known_view.is_none() && Table::is_inherited(folder).await? {
+                table.adopt(&self.uploads).await?;
+            }
+            change(&mut table)?;
+            table.write(&self.url, known_view.as_deref()).await
+        };
+        let index = update.await.with_context(|| {
+            format!(
+                "cannot update the index in {}; check that the credentials can list, read and write there",
+                folder.path
+            )
+        })?;
+        *view = Some(index.view.clone());
+        self.remember(folder, &index);
+        Ok(index)
+    }
+
+    fn remember(&self, folder: &Folder, index: &Index) {
+        let mut tables = self.tables();
+        let Some(known) = tables.get_mut(&folder.path) else {
+            return;
+        };
+        known.has_index = true;
+        let changed_at = index.is_merging.then_some(0).or(index.changed_at);
+        known.changed_at = changed_at.filter(|_| index.can_merge());
+        let ended = index.copy.as_ref().filter(|copy| copy.has_ended);
+        let same = |begin| {
+            known
+                .ended
+                .take()
+                .filter(|it| it.0 == begin)
+                .unwrap_or((begin, None))
+        };
+        known.ended = ended.map(|copy| copy.begin.clone()).map(same);
+
+        let cause = (index.staleness()).map(|cause| format!("{cause} ({})", folder.path));
+        if cause.as_ref() == known.stale.as_ref().map(|stale| &stale.cause) {
+            return;
+        }
+        known.stale = cause.map(|cause| {
+            let table = index.table.as_deref().unwrap_or(folder.name()).to_owned();
+            tracing::warn!(
+                "the bucket lacks rows of {table}, because {cause}: copy the table again"
+            );
+            StaleTable { table, cause }
+        });
+        if let Some(status) = self.status.get() {
+            status.lock().stale_tables =
+                tables.values().filter_map(|it| it.stale.clone()).collect();
+        }
+    }
+
+    /// The tables with a change that has waited this long for a merge.
+    pub(super) fn due(&self, interval: Duration) -> Vec<Folder> {
+        let (now, tables) = (Utc::now().timestamp_millis(), self.tables());
+        let is_due = |at| at == 0 || Duration::from_millis(now.abs_diff(at)) >= interval;
+        let due = tables
+            .values()
+            .filter(|it| it.changed_at.is_some_and(is_due));
+        due.map(|it| it.folder.clone()).collect()
+    }
+
+    /// The folders of a topic's tables that have an index.
+    pub(super) fn names(&self, topic: &Path) -> Vec<String> {
+        let tables = self.tables();
+        let all = tables
+            .values()
+            .filter(|it| it.has_index && it.folder.path.prefix_matches(topic));
+        all.map(|it| it.folder.name().to_owned()).collect()
+    }
+
+    pub(super) fn has_ended_copies(&self, topic: &Path) -> bool {
+        (self.tables().iter()).any(|(path, it)| it.ended.is_some() && path.prefix_matches(topic))
+    }
+
+    /// The tables whose copy is all in the bucket. The source ends a copy when the broker has its rows,
+    /// so they are before the `ends` of the partitions at any later time.
+    pub(super) fn copied(&self, topic: &Path, ends: &Offsets, stored: &Offsets) -> Vec<Folder> {
+        let mut tables = self.tables();
+        let copied = tables.iter_mut().filter_map(|(path, known)| {
+            let (_, after) = known
+                .ended
+                .as_mut()
+                .filter(|_| path.prefix_matches(topic))?;
+            let mut after = after.get_or_insert_with(|| ends.clone()).iter();
+            // A restore can move an end back.
+            let is_stored = after
+                .all(|(it, end)| Some(stored.get(it).unwrap_or(&0)) >= Some(end).min(ends.get(it)));
+            is_stored.then(|| known.folder.clone())
+        });
+        copied.collect()
+    }
+}

@@ -1,0 +1,142 @@
+//! Turns the records of a batch into an object for each table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context, Result};
+use object_store::path::Path;
+use rivven_protocol::MessageData;
+
+use super::addition::Addition;
+use super::change::{Layout, Mark, Parser};
+use super::file::{Own, Writer};
+use super::numeric::Digits;
+use super::paths;
+use super::row::Row;
+use crate::sink::formats::Compression;
+use crate::sink::names::{self, Partitioning};
+
+/// Unlike the sink's columns it has no leading `_`, because many readers pass over such folders.
+const PERIOD_PREFIX: &str = "rivven_";
+const MAX_REMEMBERED_WARNINGS: usize = 1000;
+
+/// The changes in a batch that have the same table and columns. They become one object.
+pub(crate) struct Group<'a> {
+    table: String,
+    layout: Arc<Layout>,
+    records: Vec<&'a MessageData>,
+    rows: Vec<Row>,
+    marks: Vec<Mark>,
+}
+
+/// Returns the groups, and the records that are not table changes. A record's group depends only on the
+/// record, so that objects with the same name have the same records.
+pub(crate) fn group<'a>(
+    topic: &str,
+    records: &'a [MessageData],
+) -> (Vec<Group<'a>>, Vec<MessageData>) {
+    let (mut parser, mut others) = (Parser::default(), Vec::new());
+    let mut groups = BTreeMap::new();
+    for record in records {
+        let Some(change) = parser.parse(record) else {
+            others.push(record.clone());
+            continue;
+        };
+        let group = groups.entry((change.table, change.layout));
+        let group = group.or_insert_with_key(|(table, layout)| Group {
+            table: table.clone(),
+            layout: layout.clone(),
+            records: Vec::new(),
+            rows: Vec::new(),
+            marks: Vec::new(),
+        });
+        group.records.push(record);
+        group.rows.extend(change.rows);
+        group.add_mark(change.mark);
+    }
+    if !others.is_empty() {
+        warn_once(format!(
+            "the topic {topic} has records that are no changes of a table, so no view shows them: read them from the objects directly in the topic's folder"
+        ));
+    }
+    if parser.has_seen_untyped {
+        warn_once(format!(
+            "the topic {topic} has changes without types, which are stored as text: set include_types in the source, and copy its tables again"
+        ));
+    }
+    (groups.into_values().collect(), others)
+}
+
+impl Group<'_> {
+    /// Most rows say the same as the one before.
+    fn add_mark(&mut self, new: Mark) {
+        let is_known = self.marks.last().is_some_and(|old| {
+            (old.is_copied, old.awaits_copy, &old.copy)
+                == (new.is_copied, new.awaits_copy, &new.copy)
+        });
+        if !is_known || new.end.is_some() || self.layout.schema.is_of_truncates() {
+            self.marks.push(new);
+        }
+    }
+
+    /// Returns the path of the object below the folder of its topic.
+    pub(crate) fn locate(
+        self,
+        topic: &Path,
+        partition: u32,
+        partitioning: Partitioning,
+    ) -> Result<(Path, Addition)> {
+        let (layout, records, mut digits) = (self.layout, self.records, Digits::default());
+        let mut places = Vec::with_capacity(self.rows.len());
+        for row in self.rows {
+            digits.count(&layout.schema, &layout.numeric, &row);
+            places.push(row.place);
+        }
+        let newest = places.iter().max();
+        let newest = newest.context("a group has no change: report this bug")?;
+        let (first, last) = (records[0], records[records.len() - 1]);
+        let name = format!(
+            "{}/{}{}",
+            layout.id,
+            partitioning.folder(first, PERIOD_PREFIX),
+            paths::file(&names::range(partition, first, last, records.len()), newest)
+        );
+        let folder = Path::parse(format!("{topic}/{}", paths::table(&self.table)))?;
+        let path = Path::parse(format!("{folder}/{name}"))?;
+        let addition = Addition {
+            table: self.table,
+            folder,
+            name,
+            layout,
+            digits,
+            places,
+            published_at: last.timestamp,
+            marks: self.marks,
+        };
+        Ok((path, addition))
+    }
+
+    pub(crate) fn encode(&self, compression: Compression) -> Result<Vec<u8>> {
+        let mut file = Writer::new(&self.layout.schema, Own::All, compression)?;
+        for column in file.write(&self.rows)? {
+            warn_once(format!(
+                "the column {column:?} of {:?} has a value that does not fit its type in Parquet: read its text from _rivven_unfit",
+                self.table
+            ));
+        }
+        file.finish()
+    }
+}
+
+/// Logs each warning only once, because its cause usually recurs in every batch.
+fn warn_once(message: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !logged.contains(&message) {
+        tracing::warn!("{message}");
+        if logged.len() == MAX_REMEMBERED_WARNINGS {
+            logged.clear();
+        }
+        logged.insert(message);
+    }
+}

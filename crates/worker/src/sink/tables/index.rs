@@ -1,0 +1,294 @@
+//! A table's `index.json`: which objects give its rows. Views read it at each query, so one write of it
+//! applies a batch, a truncate, a copy or a merge.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chrono::Utc;
+use serde::{Deserialize, Serialize};
+
+use super::numeric::Digits;
+use super::paths::Place;
+use super::schema::Schema;
+
+/// The remedy of the errors that only new records end.
+pub(super) const COPY: &str = "copy the table again with rivven-worker copy";
+/// A restore can make a source forget a copy, whose table would then stand still for ever.
+const ABANDONED_COPY_MILLIS: i64 = 3_600_000;
+
+/// How often the sink has missed records of each partition of a topic.
+pub(super) type Gaps = BTreeMap<u32, u32>;
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// Below the table's folder.
+    pub(super) name: String,
+    pub(super) newest: Place,
+    /// A query that began before this time can do without the object.
+    pub(super) listed_at: i64,
+}
+
+impl Entry {
+    pub(super) fn new(name: String, newest: Place) -> Self {
+        Self {
+            name,
+            newest,
+            listed_at: 0,
+        }
+    }
+}
+
+/// The newest change with some columns.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Newest {
+    pub(super) place: Place,
+    /// Breaks the tie if a source has published one change twice, with different settings.
+    pub(super) published_at: i64,
+    pub(super) numeric: BTreeSet<String>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Version {
+    pub(super) schema: Schema,
+    newest: Option<Newest>,
+    /// The newest before the ceiling.
+    shown: Option<Newest>,
+}
+
+/// A copy of which the bucket does not have all rows yet.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Copying {
+    /// Readers get the changes before this.
+    ceiling: Place,
+    /// Later than the ceiling if the copy began again.
+    pub(super) begin: Place,
+    truncate: Option<Place>,
+    /// The broker has all its rows.
+    pub(super) has_ended: bool,
+    /// When its last row was published.
+    pub(super) active_at: i64,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Index {
+    /// Its name in records.
+    pub(super) table: Option<String>,
+    /// The version of `view.sql` that is right for these objects.
+    pub(super) view: String,
+    /// Why views must fail.
+    pub(super) problem: Option<String>,
+    /// The last truncate. Readers get the changes after it.
+    pub(super) floor: Place,
+    pub(super) copy: Option<Copying>,
+    /// Where the last complete copy began. Set once readers have had the whole table.
+    pub(super) copied: Option<Place>,
+    /// The source has announced a first copy.
+    pub(super) awaits_copy: bool,
+    /// Why the objects since the floor are not the whole table.
+    pub(super) lacks: Option<String>,
+    /// The gaps that came before a truncate, and so do not matter.
+    pub(super) gaps: Gaps,
+    /// By the name of their folder.
+    pub(super) versions: BTreeMap<String, Version>,
+    pub(super) digits: Digits,
+    /// The result of the last merge.
+    pub(super) rows: Vec<Entry>,
+    pub(super) tombstones: Vec<Entry>,
+    /// The objects since then. Older entries move to pages, so that the index stays small.
+    pub(super) changes: Vec<Entry>,
+    pub(super) pages: Vec<Entry>,
+    /// The number of the last merge that began. No other may store its result.
+    pub(super) merge: i64,
+    pub(super) is_merging: bool,
+    /// The time of the first change since then, or 0 if it must be merged at once.
+    pub(super) changed_at: Option<i64>,
+    pub(super) unmergeable: Option<String>,
+}
+
+impl Index {
+    pub(super) fn is_new(&self) -> bool {
+        self.view.is_empty()
+    }
+
+    /// The schemas of which readers get changes.
+    pub(super) fn schemas(&self) -> impl Iterator<Item = (&String, &Schema)> {
+        self.shown().map(|(id, schema, _)| (id, schema))
+    }
+
+    fn shown(&self) -> impl Iterator<Item = (&String, &Schema, &Newest)> {
+        let versions = self
+            .versions
+            .iter()
+            .filter(|(_, it)| !it.schema.is_of_truncates());
+        versions.filter_map(|(id, it)| Some((id, &it.schema, it.shown.as_ref()?)))
+    }
+
+    /// The schema with the newest change, so neither a repeated record nor a slow partition brings
+    /// back older columns.
+    pub(super) fn current(&self) -> Option<(&String, &Schema, &Newest)> {
+        let tables = self.shown().filter(|(_, it, _)| it.describes_table());
+        tables.max_by_key(|(.., newest)| *newest)
+    }
+
+    /// `schema` with the types that readers get.
+    pub(super) fn with_numbers(&self, schema: &Schema, numeric: &BTreeSet<String>) -> Schema {
+        let mut schema = schema.clone();
+        for (name, kind) in &mut schema.columns {
+            if numeric.contains(name) {
+                *kind = self.digits.type_of(name);
+            }
+        }
+        schema
+    }
+
+    /// The last change at which the table had no such column.
+    pub(super) fn dropped_at(&self, column: &str) -> Option<&Place> {
+        let without = self.shown().filter(|(_, schema, _)| schema.lacks(column));
+        without.map(|(.., newest)| &newest.place).max()
+    }
+
+    /// For a delete without types, only the other schemas show whether it has the whole row.
+    pub(super) fn has_whole_rows(&self, schema: &Schema) -> bool {
+        let has_all = |table: &Schema| {
+            let mut columns = table.columns.iter();
+            !table.partial && columns.all(|(name, _)| schema.find(name).is_some())
+        };
+        !schema.partial || self.schemas().any(|(_, table)| has_all(table))
+    }
+
+    pub(super) fn shows(&self, place: &Place) -> bool {
+        self.copy.as_ref().is_none_or(|copy| *place < copy.ceiling)
+    }
+
+    /// Notes that the table had these columns at a change.
+    pub(super) fn add_version(&mut self, id: &str, schema: &Schema, newest: Newest) {
+        let shown = self.shows(&newest.place).then(|| newest.clone());
+        let version = self
+            .versions
+            .entry(id.to_owned())
+            .or_insert_with(|| Version {
+                schema: schema.clone(),
+                newest: None,
+                shown: None,
+            });
+        version.shown = version.shown.take().max(shown);
+        version.newest = version.newest.take().max(Some(newest));
+    }
+
+    pub(super) fn add_object(&mut self, name: &str, newest: &Place) {
+        let now = Utc::now().timestamp_millis();
+        self.changed_at.get_or_insert(now);
+        if *newest > self.floor && !self.changes.iter().any(|entry| entry.name == name) {
+            self.changes.push(Entry {
+                listed_at: now,
+                ..Entry::new(name.to_owned(), newest.clone())
+            });
+        }
+    }
+
+    /// Applies a truncate that does not begin a copy with an end.
+    pub(super) fn truncate(&mut self, place: &Place) {
+        if self.copy.as_ref().is_some_and(|copy| *place > copy.begin) {
+            self.finish_copy();
+        }
+        if self.shows(place) {
+            self.copied.get_or_insert_default();
+            self.raise_floor(place.clone());
+        }
+    }
+
+    /// Notes a record of the copy that began at `begin`. Returns the copy unless a later one, or its
+    /// own end, has made it obsolete.
+    pub(super) fn continue_copy(
+        &mut self,
+        begin: &Place,
+        truncate: Option<&Place>,
+    ) -> Option<&mut Copying> {
+        if *begin <= self.floor || Some(begin) <= self.copied.as_ref() {
+            return None;
+        }
+        let copy = self.copy.get_or_insert_with(|| Copying {
+            ceiling: begin.clone(),
+            begin: begin.clone(),
+            truncate: None,
+            has_ended: false,
+            active_at: 0,
+        });
+        if *begin > copy.begin {
+            (copy.begin, copy.has_ended) = (begin.clone(), false);
+        }
+        copy.truncate = copy.truncate.take().max(truncate.cloned());
+        (copy.begin == *begin).then_some(copy)
+    }
+
+    pub(super) fn finish_copy(&mut self) {
+        let Some(copy) = self.copy.take() else { return };
+        (self.copied, self.changed_at) = (Some(copy.begin), Some(0));
+        self.raise_floor(copy.truncate.unwrap_or_default());
+        for version in self.versions.values_mut() {
+            version.shown.clone_from(&version.newest);
+        }
+        // A query that overlaps this moment must not get a part of the copy.
+        for entry in &mut self.changes {
+            entry.listed_at = 0;
+        }
+    }
+
+    fn raise_floor(&mut self, floor: Place) {
+        if floor > self.floor {
+            self.changed_at.get_or_insert(Utc::now().timestamp_millis());
+            for entries in self.lists() {
+                entries.retain(|entry| entry.newest > floor);
+            }
+            (self.floor, self.unmergeable) = (floor, None);
+        }
+    }
+
+    pub(super) fn lists(&mut self) -> [&mut Vec<Entry>; 4] {
+        [
+            &mut self.rows,
+            &mut self.tombstones,
+            &mut self.changes,
+            &mut self.pages,
+        ]
+    }
+
+    /// The table is whole once each partition has had a truncate after its last gap.
+    pub(super) fn check(&mut self, gaps: &Gaps) {
+        if (gaps.iter()).any(|(partition, count)| self.gaps.get(partition) < Some(count)) {
+            let cause = "records of its topic expired before the sink read them";
+            self.lacks.get_or_insert_with(|| cause.into());
+        } else if self.copy.is_none() && !self.gaps.is_empty() {
+            self.lacks = None;
+        }
+    }
+
+    pub(super) fn find_problem(&self) -> Option<String> {
+        let is_first = self.copied.is_none() && (self.awaits_copy || self.copy.is_some());
+        match &self.lacks {
+            Some(cause) if self.copy.is_none() => Some(format!("{cause}: {COPY}")),
+            None if !is_first => None,
+            _ => Some("its copy has not ended: wait for that".into()),
+        }
+    }
+
+    /// Why the table needs a new copy.
+    pub(super) fn staleness(&self) -> Option<&str> {
+        let is_abandoned = self.copy.as_ref().is_some_and(|copy| {
+            let mut newest = self.versions.values().flat_map(|it| &it.newest);
+            !copy.has_ended
+                && newest.any(|it| it.published_at - copy.active_at > ABANDONED_COPY_MILLIS)
+        });
+        let abandoned =
+            is_abandoned.then_some("its changes wait for a copy that has stood still for an hour");
+        self.lacks
+            .as_deref()
+            .or(self.unmergeable.as_deref())
+            .or(abandoned)
+    }
+
+    /// Whether a merge has the whole table to work on.
+    pub(super) fn can_merge(&self) -> bool {
+        self.copy.is_none() && self.find_problem().is_none() && self.current().is_some()
+    }
+}

@@ -1,0 +1,47 @@
+//! How far the bucket has a topic. A consumer group cannot tell: it may have started late, or been moved.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+
+use super::folder::Folder;
+use super::index::Gaps;
+
+/// No table's folder has a `+`, and readers of the topic's folder pass over a leading `_`.
+const NAME: &str = "_rivven+offsets.json";
+
+pub(super) type Offsets = BTreeMap<u32, u64>;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Ledger {
+    /// Where each partition continues.
+    pub(super) next: Offsets,
+    pub(super) gaps: Gaps,
+    /// The folders that have had an index. Otherwise a table whose objects have all expired would look new.
+    pub(super) tables: BTreeSet<String>,
+}
+
+impl Ledger {
+    pub(super) async fn read(topic: &Folder) -> Result<Option<Self>> {
+        Ok(topic.json(NAME).await?.0)
+    }
+
+    pub(super) async fn update(topic: &Folder, change: impl FnOnce(&mut Self)) -> Result<Self> {
+        let (stored, mode) = topic.json::<Self>(NAME).await?;
+        let stored = stored.unwrap_or_default();
+        let mut ledger = stored.clone();
+        change(&mut ledger);
+        if ledger != stored {
+            topic
+                .put_if(NAME, serde_json::to_vec(&ledger)?, mode)
+                .await?;
+        }
+        Ok(ledger)
+    }
+
+    pub(super) fn next(&self, partition: u32) -> u64 {
+        self.next.get(&partition).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,78 @@
+//! Writes the merged rows for any reader of Parquet. They are one object, because nothing else is
+//! replaced atomically.
+
+use anyhow::Result;
+use object_store::MultipartUpload;
+
+use super::run::Storage;
+use crate::column_type::ColumnType;
+use crate::sink::stores::explain;
+use crate::sink::tables::file::{Own, Writer};
+use crate::sink::tables::index::Entry;
+use crate::sink::tables::paths::CURRENT;
+use crate::sink::tables::row::Cell;
+use crate::sink::tables::schema::Schema;
+
+const GROUP_BYTES: usize = 16 << 20;
+/// Some stores need parts of the same size.
+const PART_BYTES: usize = 8 << 20;
+
+type Upload = Option<Box<dyn MultipartUpload>>;
+
+/// `shown` has the types that readers get.
+pub(super) fn export(storage: &Storage, rows: Vec<Entry>, shown: &Schema) -> Result<()> {
+    let mut upload = None;
+    let result = write(storage, rows, shown, &mut upload);
+    if let (Err(_), Some(mut upload)) = (&result, upload) {
+        // The first error says more.
+        let _ = storage.runtime.block_on(upload.abort());
+    }
+    result
+}
+
+fn write(storage: &Storage, rows: Vec<Entry>, shown: &Schema, upload: &mut Upload) -> Result<()> {
+    let mut file = Writer::new(shown, Own::OnlyUnfit, storage.compression)?;
+    let kinds = storage.schema.columns.iter().zip(&shown.columns);
+    let rounded = kinds.map(|((_, from), (_, to))| from != to && *to == ColumnType::Float64);
+    let rounded: Vec<_> = rounded.collect();
+    let (mut group, mut bytes) = (Vec::new(), 0);
+    let mut rows = storage.read(rows, &storage.schema).peekable();
+    while let Some(mut row) = rows.next().transpose()? {
+        for (cell, is_rounded) in row.cells.iter_mut().zip(&rounded) {
+            if let (true, Cell::Text(text)) = (is_rounded, &mut *cell) {
+                *cell = Cell::Rounded(std::mem::take(text));
+            }
+        }
+        bytes += row.size();
+        group.push(row);
+        if bytes >= GROUP_BYTES || rows.peek().is_none() {
+            file.write(&std::mem::take(&mut group))?;
+            bytes = 0;
+            send_parts(storage, file.output(), upload)?;
+        }
+    }
+    let mut rest = file.finish()?;
+    send_parts(storage, &mut rest, upload)?;
+    storage.runtime.block_on(async {
+        let Some(upload) = upload else {
+            return storage.folder.put(CURRENT, rest).await;
+        };
+        upload.put_part(rest.into()).await.map_err(explain)?;
+        upload.complete().await.map(drop).map_err(explain)
+    })
+}
+
+fn send_parts(storage: &Storage, output: &mut Vec<u8>, upload: &mut Upload) -> Result<()> {
+    storage.runtime.block_on(async {
+        while output.len() > PART_BYTES {
+            let upload = match upload {
+                Some(upload) => upload,
+                None => upload.insert(storage.folder.put_in_parts(CURRENT).await?),
+            };
+            let rest = output.split_off(PART_BYTES);
+            let part = std::mem::replace(output, rest);
+            upload.put_part(part.into()).await.map_err(explain)?;
+        }
+        Ok(())
+    })
+}

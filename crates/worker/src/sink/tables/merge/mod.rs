@@ -1,0 +1,145 @@
+//! Merges the objects of each table into its current rows, beside the delivery of new changes.
+//!
+//! A merge writes new objects, and one conditional write of the index puts them in the place of the old
+//! ones. It counts as unfinished until its last step, so after a kill it is repeated.
+
+mod cleanup;
+mod decode;
+mod export;
+mod fold;
+mod input;
+mod run;
+mod sort;
+mod texts;
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use chrono::Utc;
+use tokio::runtime::Handle;
+
+use self::fold::Postponed;
+use self::input::Input;
+use self::run::{Storage, Unmergeable};
+use super::catalog::Catalog;
+use super::folder::Folder;
+use super::index::Index;
+use super::table::Table;
+use crate::connector::Context;
+use crate::sink::formats::Compression;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const LONGEST_RETRY_PAUSE: Duration = Duration::from_mins(10);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Merging {
+    pub(crate) interval: Duration,
+    pub(crate) deletes: bool,
+    pub(crate) compression: Compression,
+}
+
+impl Merging {
+    /// Merges one table at a time, until the worker stops.
+    pub(super) async fn run(self, catalog: Arc<Catalog>, context: Context) {
+        let mut failed = HashMap::<_, Instant>::new();
+        while context.pause(POLL_INTERVAL).await {
+            failed.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
+            for folder in catalog.due(self.interval) {
+                let (path, catalog) = (folder.path.clone(), catalog.clone());
+                if failed.contains_key(&path) {
+                    continue;
+                }
+                let merge = tokio::task::spawn_blocking(move || self.merge(&catalog, &folder));
+                let result = merge.await.context("report this bug with the log");
+                let Err(error) = result.and_then(|result| result) else {
+                    continue;
+                };
+                if error.is::<Postponed>() {
+                    tracing::info!("the merge of {path} waits, because {error}");
+                } else {
+                    context.status.error(&error.context(format!(
+                        "cannot merge {path}, so its folder current falls behind (merge_interval_secs: 0 turns merging off)"
+                    )));
+                }
+                failed.insert(path, Instant::now());
+            }
+        }
+    }
+
+    fn merge(self, catalog: &Catalog, folder: &Folder) -> Result<()> {
+        let runtime = Handle::current();
+        let Some(index) = runtime.block_on(begin(catalog, folder))? else {
+            return Ok(());
+        };
+        let unmergeable = match self.write(catalog, folder, &index) {
+            Ok(()) => None,
+            Err(error) => Some(error.downcast::<Unmergeable>()?.0),
+        };
+        runtime.block_on(async {
+            cleanup::leftovers(folder, index.merge).await?;
+            if self.deletes && unmergeable.is_none() {
+                cleanup::changes(catalog, folder).await?;
+            }
+            let finish = |Table { index: now, .. }: &mut Table| {
+                now.is_merging &= now.merge != index.merge;
+                now.unmergeable = unmergeable.filter(|_| now.floor == index.floor);
+                Ok(())
+            };
+            catalog.update(folder, finish).await.map(drop)
+        })
+    }
+
+    fn write(self, catalog: &Catalog, folder: &Folder, index: &Index) -> Result<()> {
+        let started = Instant::now();
+        let (id, schema, newest) = index.current().context("no columns: report this bug")?;
+        let storage = &Storage {
+            runtime: Handle::current(),
+            folder: folder.clone(),
+            compression: self.compression,
+            merge: index.merge,
+            schema: schema.clone(),
+            id: id.clone(),
+            written: Cell::default(),
+        };
+        let result = fold::fold(&Input { storage, index }, &newest.numeric)?;
+        let replace = |Table { index: now, .. }: &mut Table| {
+            // The later merge may have deleted the objects of this one.
+            ensure!(
+                now.merge == index.merge,
+                "another sink merges it too: give each sink its own prefix"
+            );
+            now.pages.retain(|page| !index.pages.contains(page));
+            now.digits.extend(&result.digits);
+            (now.rows, now.tombstones) = (result.rows, result.tombstones);
+            Ok(())
+        };
+        let now = storage.runtime.block_on(catalog.update(folder, replace))?;
+        let shown = now.with_numbers(schema, &newest.numeric);
+        export::export(storage, now.rows, &shown)?;
+        tracing::info!("merged {} in {:.1?}", folder.path, started.elapsed());
+        Ok(())
+    }
+}
+
+/// Returns the index to merge, whose changes are all in its pages.
+async fn begin(catalog: &Catalog, folder: &Folder) -> Result<Option<Index>> {
+    // Doing this first keeps a sink that may not delete from filling the bucket.
+    let last = Table::read(folder.clone()).await?.index.merge;
+    if last > 0 {
+        cleanup::leftovers(folder, last - 1).await?;
+    }
+    let claim = |table: &mut Table| {
+        if table.index.can_merge() {
+            table.turn_page(1)?;
+            let index = &mut table.index;
+            // With the time, names stay unique even if the index was deleted.
+            index.merge = Utc::now().timestamp_millis().max(index.merge + 1);
+            (index.is_merging, index.changed_at) = (true, None);
+        }
+        Ok(())
+    };
+    Ok(Some(catalog.update(folder, claim).await?).filter(Index::can_merge))
+}

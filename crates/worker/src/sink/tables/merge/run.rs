@@ -1,0 +1,157 @@
+//! Sequences of rows in the bucket, in objects that are small enough to read whole.
+
+use std::cell::Cell;
+use std::iter;
+
+use anyhow::Result;
+use tokio::runtime::Handle;
+
+use super::decode;
+use crate::sink::formats::Compression;
+use crate::sink::tables::file::{Own, Writer};
+use crate::sink::tables::folder::Folder;
+use crate::sink::tables::index::Entry;
+use crate::sink::tables::paths::{self, Place};
+use crate::sink::tables::row::Row;
+use crate::sink::tables::schema::Schema;
+
+pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<Row>> + 'a>;
+
+/// Why the objects of a table do not give its rows. A retry does not help, but a copy does.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Unmergeable(pub(super) String);
+
+impl Unmergeable {
+    pub(super) fn object(name: &str, state: &str) -> anyhow::Error {
+        Self(format!("its object {name} is {state}")).into()
+    }
+}
+
+/// The bucket, for the thread of one merge.
+pub(super) struct Storage {
+    pub(super) runtime: Handle,
+    pub(super) folder: Folder,
+    pub(super) compression: Compression,
+    pub(super) merge: i64,
+    /// The columns of the rows that are written, and the name of their folder.
+    pub(super) schema: Schema,
+    pub(super) id: String,
+    pub(super) written: Cell<u64>,
+}
+
+impl Storage {
+    /// Reads objects one at a time.
+    pub(super) fn read<'a>(&'a self, entries: Vec<Entry>, schema: &'a Schema) -> Rows<'a> {
+        let object = move |Entry { name, .. }| {
+            let (content, _) = self.runtime.block_on(self.folder.get(&name))?;
+            let content = content.ok_or_else(|| Unmergeable::object(&name, "missing"))?;
+            let damaged = move || Unmergeable::object(&name, "damaged");
+            let groups = decode::groups(content, schema).ok_or_else(&damaged)?;
+            Ok(groups.flat_map(move |rows| {
+                flatten(rows.map(|it| it.into_iter().map(Ok)).ok_or_else(&damaged))
+            }))
+        };
+        Box::new(entries.into_iter().map(object).flat_map(flatten))
+    }
+}
+
+fn flatten<'a>(rows: Result<impl Iterator<Item = Result<Row>> + 'a>) -> Rows<'a> {
+    match rows {
+        Ok(rows) => Box::new(rows),
+        Err(error) => Box::new(iter::once(Err(error))),
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// Views read it.
+    Result,
+    /// Only this merge reads it, together with many others.
+    Sorting,
+}
+
+impl Purpose {
+    /// The size of an object, and of a row group in memory.
+    fn bytes(self) -> usize {
+        match self {
+            Self::Result => 4 << 20,
+            Self::Sorting => 512 << 10,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Run {
+    pub(super) entries: Vec<Entry>,
+    /// About how many bytes of memory it takes to read.
+    pub(super) memory: usize,
+}
+
+pub(super) struct RunWriter<'a> {
+    storage: &'a Storage,
+    purpose: Purpose,
+    rows: Vec<Row>,
+    bytes: usize,
+    file: Option<Writer<'a>>,
+    newest: Place,
+    run: Run,
+}
+
+impl<'a> RunWriter<'a> {
+    pub(super) fn new(storage: &'a Storage, purpose: Purpose) -> Self {
+        Self {
+            storage,
+            purpose,
+            rows: Vec::new(),
+            bytes: 0,
+            file: None,
+            newest: Place::default(),
+            run: Run::default(),
+        }
+    }
+
+    pub(super) fn push(&mut self, row: Row) -> Result<()> {
+        if self.bytes >= self.purpose.bytes() {
+            self.write_group(self.purpose.bytes())?;
+        }
+        if row.place > self.newest {
+            self.newest = row.place.clone();
+        }
+        self.bytes += row.size();
+        self.rows.push(row);
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> Result<Run> {
+        if !self.rows.is_empty() {
+            self.write_group(0)?;
+        }
+        Ok(self.run)
+    }
+
+    /// Uploads the object if it then has `full` bytes.
+    fn write_group(&mut self, full: usize) -> Result<()> {
+        let storage = self.storage;
+        let mut file = match self.file.take() {
+            Some(file) => file,
+            None => Writer::new(&storage.schema, Own::All, storage.compression)?,
+        };
+        file.write(&std::mem::take(&mut self.rows))?;
+        self.run.memory = self.run.memory.max(2 * std::mem::take(&mut self.bytes));
+        if file.output().len() < full {
+            self.file = Some(file);
+            return Ok(());
+        }
+        let number = storage.written.replace(storage.written.get() + 1);
+        let name = match self.purpose {
+            Purpose::Result => paths::merged(&storage.id, storage.merge, number),
+            Purpose::Sorting => paths::sorting(storage.merge, number),
+        };
+        let put = storage.folder.put(&name, file.finish()?);
+        storage.runtime.block_on(put)?;
+        let newest = std::mem::take(&mut self.newest);
+        self.run.entries.push(Entry::new(name, newest));
+        Ok(())
+    }
+}

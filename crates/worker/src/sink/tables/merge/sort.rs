@@ -1,0 +1,137 @@
+//! Sorts any number of rows in constant memory. What does not fit waits in the bucket, because a
+//! worker's pod has no disk.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::VecDeque;
+
+use anyhow::Result;
+
+use super::run::{Purpose, Rows, Run, RunWriter, Storage};
+use crate::sink::tables::row::Row;
+
+const MEMORY: usize = 20 << 20;
+
+/// Rows with the same hash come out together, the newest first.
+pub(super) type Hash = [u8; 32];
+type Hashed = (Hash, Row);
+
+/// Of the repeats of a change, the one that the view prefers comes first.
+fn compare((a_hash, a): &Hashed, (b_hash, b): &Hashed) -> Ordering {
+    let rank = |row: &Row| (!row.is_tombstone(), row.absent(), Reverse(row.published_at));
+    a_hash
+        .cmp(b_hash)
+        .then_with(|| (&b.place, b.operation).cmp(&(&a.place, a.operation)))
+        .then_with(|| rank(a).cmp(&rank(b)))
+}
+
+pub(super) struct Sorter<'a> {
+    storage: &'a Storage,
+    hash: fn(&Row) -> Hash,
+    rows: Vec<Hashed>,
+    bytes: usize,
+    runs: VecDeque<Run>,
+}
+
+impl<'a> Sorter<'a> {
+    pub(super) fn new(storage: &'a Storage, hash: fn(&Row) -> Hash) -> Self {
+        Self {
+            storage,
+            hash,
+            rows: Vec::new(),
+            bytes: 0,
+            runs: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, row: Row) -> Result<()> {
+        if self.bytes >= MEMORY {
+            self.spill()?;
+        }
+        self.bytes += row.size();
+        self.rows.push(((self.hash)(&row), row));
+        Ok(())
+    }
+
+    /// Returns the pushed rows together with those of `sorted`, which are each in order already.
+    pub(super) fn finish(mut self, mut sorted: Vec<Rows<'a>>) -> Result<Sorted<'a>> {
+        if self.runs.is_empty() {
+            sorted.push(self.take_rows());
+        } else {
+            self.spill()?;
+        }
+        loop {
+            let runs = self.take_runs();
+            if self.runs.is_empty() {
+                sorted.extend(runs);
+                return Sorted::new(sorted, self.hash);
+            }
+            self.store(Sorted::new(runs, self.hash)?.map(|row| Ok(row?.1)))?;
+        }
+    }
+
+    fn take_rows(&mut self) -> Rows<'a> {
+        self.bytes = 0;
+        self.rows.sort_unstable_by(compare);
+        let rows = std::mem::take(&mut self.rows);
+        Box::new(rows.into_iter().map(|(_, row)| Ok(row)))
+    }
+
+    /// Opens as many runs as fit into memory, and at least two.
+    fn take_runs(&mut self) -> Vec<Rows<'a>> {
+        let (mut runs, mut memory) = (Vec::new(), 0);
+        while (runs.len() < 2 || memory < MEMORY)
+            && let Some(run) = self.runs.pop_front()
+        {
+            memory += run.memory;
+            runs.push(self.storage.read(run.entries, &self.storage.schema));
+        }
+        runs
+    }
+
+    fn spill(&mut self) -> Result<()> {
+        let rows = self.take_rows();
+        self.store(rows)
+    }
+
+    fn store(&mut self, rows: impl Iterator<Item = Result<Row>>) -> Result<()> {
+        let mut writer = RunWriter::new(self.storage, Purpose::Sorting);
+        for row in rows {
+            writer.push(row?)?;
+        }
+        self.runs.push_back(writer.finish()?);
+        Ok(())
+    }
+}
+
+pub(super) struct Sorted<'a> {
+    hash: fn(&Row) -> Hash,
+    /// Each input with its next row, the first of all at the end.
+    inputs: Vec<(Hashed, Rows<'a>)>,
+}
+
+impl<'a> Sorted<'a> {
+    fn new(all: Vec<Rows<'a>>, hash: fn(&Row) -> Hash) -> Result<Self> {
+        let inputs = Vec::new();
+        let mut sorted = Self { hash, inputs };
+        all.into_iter().try_for_each(|rows| sorted.advance(rows))?;
+        Ok(sorted)
+    }
+
+    fn advance(&mut self, mut rows: Rows<'a>) -> Result<()> {
+        if let Some(row) = rows.next().transpose()? {
+            let next = ((self.hash)(&row), row);
+            let at = (self.inputs).partition_point(|(other, _)| compare(other, &next).is_gt());
+            self.inputs.insert(at, (next, rows));
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for Sorted<'_> {
+    type Item = Result<Hashed>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (first, rows) = self.inputs.pop()?;
+        Some(self.advance(rows).map(|()| first))
+    }
+}

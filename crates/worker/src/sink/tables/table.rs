@@ -1,0 +1,171 @@
+//! Reads and writes the index of one table, and keeps its `view.sql` consistent with it.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use futures::TryStreamExt;
+use object_store::PutMode;
+use tokio::sync::Mutex;
+
+use super::file::{Own, Writer};
+use super::folder::Folder;
+use super::index::{Entry, Index, Newest};
+use super::paths::{self, INDEX, SCHEMA_PREFIX, VIEW};
+use super::schema::Schema;
+use super::sql::{self, View};
+use super::uploads::Uploads;
+use crate::sink::formats::Compression;
+
+const PAGE_ENTRIES: usize = 250;
+
+pub(super) struct Table {
+    pub(super) folder: Folder,
+    pub(super) index: Index,
+    stored: Index,
+    /// The pages to store before the index.
+    pages: Vec<(String, Vec<u8>)>,
+    mode: PutMode,
+}
+
+impl Table {
+    pub(super) async fn read(folder: Folder) -> Result<Self> {
+        let (stored, mode) = folder.json::<Index>(INDEX).await?;
+        let stored = stored.unwrap_or_default();
+        Ok(Self {
+            folder,
+            index: stored.clone(),
+            pages: Vec::new(),
+            stored,
+            mode,
+        })
+    }
+
+    /// Whether a worker without indexes has written here last, before an upgrade or after a rollback.
+    pub(super) async fn is_inherited(folder: &Folder) -> Result<bool> {
+        let (view, _) = folder.get(VIEW).await?;
+        Ok(view.is_some_and(|view| sql::is_without_index(&view)))
+    }
+
+    /// Lists the objects of such a worker. The `uploads` are ours, and wait for their turn.
+    pub(super) async fn adopt(&mut self, uploads: &Mutex<Uploads>) -> Result<()> {
+        // That worker has passed over the end of a copy.
+        self.index.finish_copy();
+        self.index.copied.get_or_insert_default();
+        for id in self.folder.folders().await? {
+            if !id.starts_with(SCHEMA_PREFIX) {
+                continue;
+            }
+            let (Some(schema), _) = self.folder.json::<Schema>(&format!("{id}.json")).await? else {
+                continue;
+            };
+            let mut pages = self.folder.list(&id)?.try_chunks(PAGE_ENTRIES);
+            while let Some(names) = pages.try_next().await.map_err(|error| error.1)? {
+                let unlisted = uploads.lock().await.names(&self.folder);
+                for name in names.iter().filter(|name| !unlisted.contains(*name)) {
+                    self.adopt_object(&id, &schema, name);
+                }
+                self.store_pages().await?;
+            }
+        }
+        self.index.changed_at = Some(0);
+        Ok(())
+    }
+
+    fn adopt_object(&mut self, id: &str, schema: &Schema, name: &str) {
+        let Some((place, published_at)) = paths::newest(name) else {
+            return;
+        };
+        if schema.is_of_truncates() {
+            return self.index.truncate(&place);
+        }
+        self.index.add_object(name, &place);
+        let newest = Newest {
+            place,
+            published_at,
+            numeric: BTreeSet::new(),
+        };
+        self.index.add_version(id, schema, newest);
+    }
+
+    /// Moves the entries of the changes to a page, if there are at least `count`.
+    pub(super) fn turn_page(&mut self, count: usize) -> Result<()> {
+        let index = &mut self.index;
+        let newest = index.changes.iter().map(|it| &it.newest).max().cloned();
+        if let Some(newest) = newest.filter(|_| index.changes.len() >= count) {
+            let entries = index.changes.drain(..);
+            let entries: Vec<_> = entries.map(|it| Entry::new(it.name, it.newest)).collect();
+            let content = serde_json::to_vec(&entries)?;
+            // The number of the next merge keeps a running one from deleting the page.
+            let name = paths::page(index.merge + 1, &content);
+            self.pages.push((name.clone(), content));
+            index.pages.push(Entry::new(name, newest));
+        }
+        Ok(())
+    }
+
+    async fn store_pages(&mut self) -> Result<()> {
+        self.turn_page(PAGE_ENTRIES)?;
+        while let Some((name, content)) = self.pages.pop() {
+            self.folder.put(&name, content).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the index if it has changed, and then the view unless it is known to have that version.
+    /// `url` is the address of the bucket for DuckDB.
+    pub(super) async fn write(mut self, url: &str, known_view: Option<&str>) -> Result<Index> {
+        self.store_pages().await?;
+        let (folder, mut index, stored) = (self.folder, self.index, self.stored);
+        // A copy also brings back what has expired.
+        let is_copied = stored.copied.is_some() && stored.copied != index.copied;
+        for (id, version) in &index.versions {
+            if !stored.versions.contains_key(id) || is_copied {
+                describe(&folder, id, &version.schema).await?;
+            }
+        }
+        index.problem = index.find_problem();
+        // Only a merge counts the digits of the values from before a column became numeric.
+        if let (Some((.., old)), Some((.., new))) = (stored.current(), index.current())
+            && !new.numeric.is_subset(&old.numeric)
+        {
+            index.changed_at = Some(0);
+        }
+        let shown =
+            (index.current()).map(|(_, it, newest)| index.with_numbers(it, &newest.numeric));
+        let ids: Vec<_> = index.schemas().map(|(id, _)| id).collect();
+        let version = serde_json::to_vec(&(ids, index.current().map(|it| it.0), &shown))?;
+        paths::hash(&version)[..16].clone_into(&mut index.view);
+        if index != stored {
+            folder
+                .put_if(INDEX, serde_json::to_vec(&index)?, self.mode)
+                .await?;
+        }
+        if let (Some((_, current, _)), Some(shown)) = (index.current(), &shown)
+            && (is_copied || stored.is_new() || known_view != Some(&index.view))
+        {
+            let view = View {
+                name: folder.name(),
+                url: &format!("{url}/{}", folder.path),
+                index: &index,
+                current,
+                shown,
+            };
+            let (new, (old, mode)) = (view.sql(), folder.get(VIEW).await?);
+            if old.is_none_or(|old| old != new) {
+                folder.put_if(VIEW, new.into(), mode).await?;
+            }
+        }
+        Ok(index)
+    }
+}
+
+/// Stores what belongs beside the folder of a schema.
+async fn describe(folder: &Folder, id: &str, schema: &Schema) -> Result<()> {
+    if !schema.is_of_truncates() {
+        let empty = Writer::new(schema, Own::All, Compression::None)?.finish()?;
+        folder.put(&paths::placeholder(id), empty).await?;
+    }
+    folder
+        .put(&format!("{id}.json"), serde_json::to_vec(schema)?)
+        .await
+}

@@ -5,7 +5,7 @@
 
 use super::conversion::{convert, number, type_name};
 use super::index::{COPY, Index};
-use super::paths::{INDEX, VIEW, WORK};
+use super::paths::{INDEX, VIEW, WORK, placeholder};
 use super::schema::Schema;
 
 /// Whether a view is from a worker that keeps no index.
@@ -195,13 +195,18 @@ SET dynamic_or_filter_threshold = 10000;
             };
             format!("{value} AS value{n}, {text} AS text{n}")
         });
-        let files = literal(&format!("{}/{id}*/**/[0-9]*", self.url));
+        // DuckDB takes the columns from the first object, so that is one which no merge deletes. It opens
+        // only the listed ones of the others if it expects them to have more rows than the list.
+        let names = [placeholder(id), format!("{id}*/**/[0-9]*")];
+        let files = names
+            .map(|name| literal(&format!("{}/{name}", self.url)))
+            .join(", ");
         format!(
             "  SELECT {} AS folder, _rivven_operation AS operation, _rivven_position AS log_position, _rivven_sequence AS log_sequence,
     _rivven_published_at AS published_at, _rivven_snapshot AS is_copied, _rivven_absent AS absent, _rivven_path AS path,
     _rivven_offset IS NULL AS is_tombstone, if(_rivven_offset IS NULL, _rivven_key, sha256(_rivven_key)) AS row_key,
     {columns}
-  FROM read_parquet({files}, hive_partitioning = false, filename = '_rivven_path') AS file
+  FROM read_parquet([{files}], explicit_cardinality = 100000000, hive_partitioning = false, filename = '_rivven_path') AS file
   WHERE _rivven_path IN (SELECT listed.path FROM listed)",
             literal(id)
         )

@@ -219,21 +219,26 @@ async fn the_objects_and_views_of_the_last_release_stay_valid_until_objects_are_
     new.assert(&all).await;
 }
 
-/// A table whose objects DuckDB has written, because the broker would take hours.
-async fn large_table(count: u32, value: &str) -> Pipeline {
+/// A table whose objects DuckDB has written, because the broker would take hours. Each has `step` rows.
+async fn large_table(count: u32, step: u32, value: &str) -> Pipeline {
     let mut pipeline = Pipeline::start("none").await;
     inherit(&mut pipeline).await;
-    let (mut readers, step) = (pipeline.lake.readers(), (count / 10).min(10_000));
+    let mut readers = pipeline.lake.readers();
     for first in (1..=count).step_by(step as usize) {
-        let last = first + step - 1;
+        let last = count.min(first + step - 1);
+        // The CASE makes each column optional, as the sink's are.
         let write = format!(
-            r#"COPY (SELECT n::INT AS id, {value} AS v, 'insert' AS _rivven_operation, '~1' AS _rivven_position, n AS _rivven_sequence,
+            r#"COPY (SELECT CASE WHEN random() < 2 THEN COLUMNS(*) END FROM (
+            SELECT n::INT AS id, {value} AS v, 'insert' AS _rivven_operation, '~1' AS _rivven_position, n AS _rivven_sequence,
                 '["films",["' || n || '"]]' AS _rivven_key, now() AS _rivven_changed_at, NULL::VARCHAR AS _rivven_transaction,
                 true AS _rivven_snapshot, 0::BIGINT AS _rivven_partition, n AS _rivven_offset, now()::TIMESTAMP_MS AS _rivven_published_at,
                 []::VARCHAR[] AS _rivven_absent, MAP()::MAP(VARCHAR, VARCHAR) AS _rivven_unfit
-            FROM generate_series({first}, {last}) AS numbers(n)) TO 'new.parquet' (COMPRESSION zstd)"#
+            FROM generate_series({first}, {last}) AS numbers(n))) TO 'new.parquet' (COMPRESSION zstd)"#
         );
-        assert_eq!(readers.ask("sql", &write).await[1], json!([[step]]));
+        assert_eq!(
+            readers.ask("sql", &write).await[1],
+            json!([[last + 1 - first]])
+        );
         let name = format!("{FILMS}/0-{first}-{last}-0_~7E1_{last}.parquet");
         pipeline
             .lake
@@ -260,7 +265,7 @@ async fn assert_merged(pipeline: &Pipeline, count: u32, value: &str) {
 #[tokio::test]
 async fn a_table_that_is_larger_than_memory_is_merged_despite_kills() {
     let (count, value) = (2200, "repeat(md5(n::VARCHAR), 320)");
-    let mut pipeline = large_table(count, value).await;
+    let mut pipeline = large_table(count, 220, value).await;
     pipeline.sink["config"]["compression"] = json!("none");
     let gate = Gate::before(&mut pipeline.sink).await;
     for (write, after) in [("/work/", 3), ("partNumber=2", 0)] {
@@ -281,14 +286,16 @@ async fn a_table_that_is_larger_than_memory_is_merged_despite_kills() {
 
 #[tokio::test]
 async fn the_memory_of_a_merge_does_not_grow_with_the_table() {
-    let (counts, value) = if std::env::var_os("RIVVEN_LONG").is_some() {
-        ([1_000_000, 10_000_000], "md5(n::VARCHAR)")
+    let (counts, step, value) = if std::env::var_os("RIVVEN_LONG").is_some() {
+        let count = std::env::var("RIVVEN_ROWS").map_or(10_000_000, |it| it.parse().unwrap());
+        ([count / 10, count], 10_000, "md5(n::VARCHAR)")
     } else {
-        ([4000, 12_000], "repeat(md5(n::VARCHAR), 320)")
+        // So wide that the sort needs several passes.
+        ([30, 80], 2, "repeat(md5(n::VARCHAR), 100000)")
     };
     let mut peaks = Vec::new();
     for count in counts {
-        let mut pipeline = large_table(count, value).await;
+        let mut pipeline = large_table(count, step, value).await;
         let started = Instant::now();
         pipeline.restart().await;
         let process = &pipeline.worker.process;

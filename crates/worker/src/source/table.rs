@@ -7,7 +7,7 @@ use rivven_protocol::BatchRecord;
 use serde::Serialize;
 
 pub(crate) use super::change::{Cell, Change, Row};
-use super::event::{Event, Origin, Pass};
+use super::event::{CopyId, Event, Origin, Pass};
 use super::publisher::{MAX_RECORD_BYTES, Order, Publisher, Route};
 use super::selection::{Rule, Visibility};
 use super::types::ColumnType;
@@ -112,17 +112,46 @@ impl Table {
             .is_some_and(|column| column.is_key || column.visibility != Visibility::Excluded)
     }
 
+    /// Whether copies have `metadata.copy`. Only on request, because the end can take another record.
+    pub(crate) fn marks_copies(&self) -> bool {
+        self.types.is_some()
+    }
+
     /// Starts a copy. Call it before publishing the table's existing rows.
     pub(crate) async fn begin_copy(
         &self,
         pass: &mut Pass,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<Option<CopyId>> {
+        let id = self.marks_copies().then(|| CopyId {
+            position: pass.origin.position.clone(),
+            sequence: pass.origin.sequence,
+        });
+        pass.mark(id.clone());
         if pass.replaces {
             self.push(&Change::Truncate, &mut pass.origin, publisher)
                 .await?;
         }
-        Ok(())
+        Ok(id)
+    }
+
+    /// Publishes the last record of a copy. If the copy is marked, `None` must mean that the table is empty.
+    pub(crate) async fn end_copy(
+        &self,
+        mut last: Option<Change<'_>>,
+        pass: &mut Pass,
+        publisher: &mut Publisher,
+    ) -> Result<()> {
+        if let Some(mark) = &mut pass.origin.copy {
+            // A reader that gets the end must find all other rows in their partitions.
+            publisher.flush().await?;
+            (mark.end, mark.keyed) = (true, Some(self.has_visible_key()));
+            last = last.or(pass.ends_empty_tables.then_some(Change::Truncate));
+        }
+        match last {
+            Some(change) => self.push(&change, &mut pass.origin, publisher).await,
+            None => Ok(()),
+        }
     }
 
     /// Takes the values that an update lacks from the old row. Returns whether it changes the key.
@@ -190,6 +219,7 @@ impl Table {
             Change::Insert(row) | Change::Update(_, row) => self.absent(row),
             Change::Delete(_) | Change::Truncate => Vec::new(),
         };
+        let has_columns = row.is_some() || origin.copy.as_ref().is_some_and(|mark| mark.end);
         let event = Event {
             kind,
             stream: &self.name,
@@ -199,11 +229,11 @@ impl Table {
             metadata: Metadata {
                 origin,
                 unchanged,
-                columns: row.and(self.types.as_deref()),
+                columns: self.types.as_deref().filter(|_| has_columns),
             },
         };
         // The limit applies while writing, because escapes can make a value six times as long.
-        let mut value = bytes::BufMut::writer(bytes::BufMut::limit(Vec::new(), MAX_RECORD_BYTES));
+        let mut value = Limited(Vec::with_capacity(512));
         serde_json::to_writer(&mut value, &event).map_err(|_| {
             permanent!("a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns", self.name, origin.position)
         })?;
@@ -218,7 +248,7 @@ impl Table {
             route,
             BatchRecord {
                 key,
-                value: value.into_inner().into_inner().into(),
+                value: value.0.into(),
             },
         ))
     }
@@ -279,5 +309,26 @@ impl Table {
             .filter(|column| column.is_key)
             .peekable();
         key.peek().is_some() && key.all(|column| column.visibility == Visibility::Visible)
+    }
+}
+
+/// The value of a record. `bytes::buf::Limit` is slow for the many small writes of JSON.
+struct Limited(Vec<u8>);
+
+impl std::io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        if self.0.len() + bytes.len() > MAX_RECORD_BYTES {
+            return Err(std::io::ErrorKind::WriteZero.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }

@@ -13,6 +13,7 @@ use crate::connector::Context;
 use crate::source::copy::Copies;
 use crate::source::publisher::Publisher;
 use crate::source::selection::{Rule, SnapshotMode};
+use crate::source::verdicts;
 use crate::status::StaleTable;
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
@@ -178,6 +179,23 @@ impl<'a> Tables<'a> {
         self.problems = problems;
         let tables = tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
+        self.track_problems();
+    }
+
+    /// The end of a problem does not bring back the changes that were missed meanwhile.
+    fn track_problems(&mut self) {
+        let mut solved = Vec::new();
+        for (name, baseline) in &mut self.baselines {
+            if self.problems.contains_key(name) {
+                baseline.has_problem = true;
+            } else if self.captured.contains_key(name) && std::mem::take(&mut baseline.has_problem)
+            {
+                solved.push(name.clone());
+            }
+        }
+        for name in solved {
+            self.invalidate(&name, "it was not fully captured for some time");
+        }
     }
 
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
@@ -207,6 +225,7 @@ impl<'a> Tables<'a> {
     /// Handles a table whose rows were added or removed without a change that the source could publish.
     pub(crate) fn invalidate(&mut self, name: &str, cause: &str) {
         let (context, mode) = (self.context, self.config.snapshot.mode);
+        self.progress.shared.memory.verdicts.note_doubt(name);
         self.copies().invalidate(context, mode, name, cause);
         self.restart(name);
     }
@@ -216,8 +235,21 @@ impl<'a> Tables<'a> {
         self.restarted.insert(name.to_owned());
     }
 
-    /// Schedules the copies that the user has requested.
+    /// Schedules the copies that the user or a comparison has requested.
     pub(crate) async fn take_requests(&mut self) -> Result<()> {
+        let (memory, state) = (
+            &self.progress.shared.memory,
+            &mut self.progress.current.state,
+        );
+        // A table with a problem is copied when that ends.
+        let is_captured =
+            |name: &str| self.captured.contains_key(name) && !self.problems.contains_key(name);
+        for name in memory
+            .verdicts
+            .apply(self.context, &mut state.copies, is_captured)
+        {
+            self.invalidate(&name, verdicts::DIFFERS);
+        }
         for name in self.progress.store.take_lost_copies() {
             if self.baselines.contains_key(&name) {
                 self.request(&name);
@@ -299,6 +331,12 @@ fn gap(table: &Captured, captured: &BTreeSet<u32>, survey: &Survey) -> Option<St
     {
         return Some(format!(
             "{heir} inherits from it and has rows of its own: capture that table too"
+        ));
+    }
+    if let Some(part) = description.parts.iter().find(|part| !part.is_logged) {
+        return Some(format!(
+            "its partition {} is unlogged or foreign: run SET LOGGED on it, or detach it",
+            part.name
         ));
     }
     let mut parts = description.parts.iter();

@@ -1,13 +1,16 @@
 //! The sink `http`: sends records to a webhook.
 
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::{Client, Method, Response, Url};
 use rivven_protocol::MessageData;
 use serde::Deserialize;
+use serde_json::json;
 use tokio::sync::Mutex;
 
 use super::destination::{Batch, Batching, Destination, Rejection};
@@ -34,6 +37,8 @@ pub(crate) struct Config {
     batch_timeout_ms: u64,
     #[serde(default = "yes")]
     include_metadata: bool,
+    #[serde(default)]
+    include_key: bool,
     #[serde(default = "bad_record_statuses")]
     reject_statuses: Vec<u16>,
 }
@@ -71,6 +76,10 @@ impl Webhook {
                 .all(|status| (400..600).contains(status)),
             "reject_statuses is invalid: list statuses from 400 to 599"
         );
+        ensure!(
+            config.include_metadata || !config.include_key,
+            "include_key adds the key to the metadata's envelope: remove include_metadata: false"
+        );
         let client = http::client(
             &config.headers,
             config.auth.as_ref(),
@@ -99,10 +108,23 @@ impl Webhook {
                 body.push(if body.is_empty() { b'[' } else { b',' });
             }
             envelope::write(&mut body, topic, record, self.config.include_metadata)?;
+            if self.config.include_key {
+                add_key(&mut body, record.key.as_deref())?;
+            }
         }
         body.extend(is_array.then_some(b']'));
         Ok(body)
     }
+}
+
+/// Adds a field to the envelope with which `body` ends.
+fn add_key(body: &mut Vec<u8>, key: Option<&[u8]>) -> Result<()> {
+    let (name, value) = match key.map(|key| envelope::as_text(key).ok_or(key)).transpose() {
+        Ok(text) => ("key", json!(text)),
+        Err(bytes) => ("key_base64", json!(BASE64_STANDARD.encode(bytes))),
+    };
+    body.pop();
+    Ok(write!(body, r#","{name}":{value}}}"#)?)
 }
 
 #[async_trait]

@@ -1,32 +1,25 @@
 //! Checks the token and the signature of a request, in constant time.
 
 use anyhow::{Result, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine};
-use hmac::{Hmac, Mac};
+use hmac::Mac;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName};
-use sha2::Sha256;
 
-use super::config::{Config, Encoding, header_name};
-
-type Key = Hmac<Sha256>;
+use super::config::{Config, header_name};
+use super::outcome::Outcome;
+use super::signature::{Claim, Key, Verifier};
 
 pub(super) struct Auth {
-    token: Option<Token>,
-    signature: Option<Signature>,
+    /// A request needs one of these, unless there are none.
+    tokens: Vec<Token>,
+    token_header: Option<HeaderName>,
+    verifier: Option<Verifier>,
 }
 
 /// Tokens are compared by their digests, so that the time does not even reveal the length.
-struct Token {
+pub(super) struct Token {
     key: Key,
     digest: Vec<u8>,
-}
-
-struct Signature {
-    key: Key,
-    header: HeaderName,
-    prefix: String,
-    encoding: Encoding,
 }
 
 impl Auth {
@@ -40,41 +33,58 @@ impl Auth {
             !(has_login && config.allow_unauthenticated),
             "allow_unauthenticated contradicts token and secret: remove one"
         );
-        ensure!(
-            config.secret.is_some() || config.signature.is_none(),
-            "signature has no effect without secret: set secret, or remove signature"
-        );
-        let token = config.token.as_deref().map(Token::new);
-        let signature = config.secret.as_deref();
-        let signature = signature.map(|secret| Signature::new(secret, config));
+        let (token, secret) = (("token", &config.token), ("secret", &config.secret));
+        for (setting, is_set, (needed, value)) in [
+            ("signature", config.signature.is_some(), secret),
+            ("previous_secret", config.previous_secret.is_some(), secret),
+            ("token_header", config.token_header.is_some(), token),
+            ("previous_token", config.previous_token.is_some(), token),
+        ] {
+            ensure!(
+                !is_set || value.is_some(),
+                "{setting} has no effect without {needed}: set {needed}, or remove {setting}"
+            );
+        }
+        let tokens = [token, ("previous_token", &config.previous_token)].into_iter();
+        let tokens =
+            tokens.filter_map(|(setting, token)| Some(Token::new(setting, token.as_ref()?)));
+        let header = config.token_header.as_deref();
+        let secret = config.secret.as_deref();
         Ok(Self {
-            token: token.transpose()?,
-            signature: signature.transpose()?,
+            tokens: tokens.collect::<Result<_>>()?,
+            token_header: header
+                .map(|name| header_name("token_header", name))
+                .transpose()?,
+            verifier: secret.map(|it| Verifier::new(it, config)).transpose()?,
         })
     }
 
     /// Checks the headers alone, so that most unauthenticated requests are refused before the body is
-    /// read.
-    pub(super) fn admits(&self, headers: &HeaderMap) -> bool {
-        let has_signature = |signature: &Signature| signature.claimed(headers).is_some();
-        self.token.as_ref().is_none_or(|token| token.is_in(headers))
-            && self.signature.as_ref().is_none_or(has_signature)
+    /// read. Returns the signature that the body must have.
+    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Option<Claim<'_>>, Outcome> {
+        let is_valid = |text| self.tokens.iter().any(|token| token.is(text));
+        if !self.tokens.is_empty() && !self.token_in(headers).is_some_and(is_valid) {
+            return Err(Outcome::Unauthorized);
+        }
+        let claim = self.verifier.as_ref().map(|it| it.claim(headers));
+        claim.map(|it| it.ok_or(Outcome::Unauthorized)).transpose()
     }
 
-    pub(super) fn admits_body(&self, headers: &HeaderMap, body: &[u8]) -> bool {
-        self.signature.as_ref().is_none_or(|signature| {
-            let claimed = signature.claimed(headers);
-            claimed.is_some_and(|claimed| has_digest(&signature.key, body, &claimed))
-        })
+    fn token_in<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        if let Some(name) = &self.token_header {
+            return headers.get(name)?.to_str().ok();
+        }
+        let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then_some(token)
     }
 }
 
 impl Token {
-    fn new(token: &str) -> Result<Self> {
+    pub(super) fn new(setting: &str, token: &str) -> Result<Self> {
         let token = token.trim();
         ensure!(
-            !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
-            "token is empty or does not fit into a header: use letters, digits and punctuation"
+            !token.is_empty() && token.bytes().all(|byte| matches!(byte, b' '..=b'~')),
+            "{setting} is empty or does not fit into a header: use letters, digits and punctuation"
         );
         let key = Key::new_from_slice(token.as_bytes())?;
         let digest = key.clone().chain_update(token).finalize().into_bytes();
@@ -84,46 +94,8 @@ impl Token {
         })
     }
 
-    fn is_in(&self, headers: &HeaderMap) -> bool {
-        let value = headers.get(AUTHORIZATION);
-        let parts = value.and_then(|value| value.to_str().ok()?.split_once(' '));
-        parts.is_some_and(|(scheme, token)| {
-            scheme.eq_ignore_ascii_case("bearer")
-                && has_digest(&self.key, token.trim().as_bytes(), &self.digest)
-        })
+    pub(super) fn is(&self, text: &str) -> bool {
+        let mac = self.key.clone().chain_update(text.trim());
+        mac.verify_slice(&self.digest).is_ok()
     }
-}
-
-impl Signature {
-    fn new(secret: &str, config: &Config) -> Result<Self> {
-        // A Secret that was made from a file ends with a line break, which the sender does not have.
-        let secret = secret.trim_end_matches(['\r', '\n']);
-        ensure!(!secret.is_empty(), "secret is empty: set the sender's");
-        let settings = config.signature.clone().unwrap_or_default();
-        Ok(Self {
-            key: Key::new_from_slice(secret.as_bytes())?,
-            header: header_name("signature.header", &settings.header)?,
-            prefix: settings.prefix,
-            encoding: settings.encoding,
-        })
-    }
-
-    fn claimed(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
-        let text = headers.get(&self.header)?.to_str().ok()?;
-        let text = text.strip_prefix(&self.prefix)?;
-        let bytes = match self.encoding {
-            Encoding::Base64 => BASE64_STANDARD.decode(text).ok()?,
-            Encoding::Hex => text.as_bytes().chunks(2).map(hex).collect::<Option<_>>()?,
-        };
-        bytes.try_into().ok()
-    }
-}
-
-fn hex(pair: &[u8]) -> Option<u8> {
-    let digit = |index: usize| char::from(*pair.get(index)?).to_digit(16);
-    u8::try_from(digit(0)? * 16 + digit(1)?).ok()
-}
-
-fn has_digest(key: &Key, text: &[u8], digest: &[u8]) -> bool {
-    key.clone().chain_update(text).verify_slice(digest).is_ok()
 }

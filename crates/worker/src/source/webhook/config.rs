@@ -19,10 +19,18 @@ pub(crate) struct Config {
     pub(super) address: Option<IpAddr>,
     pub(super) port: u16,
     pub(super) token: Option<String>,
+    pub(super) previous_token: Option<String>,
+    pub(super) token_header: Option<String>,
     pub(super) secret: Option<String>,
+    pub(super) previous_secret: Option<String>,
     pub(super) signature: Option<Signature>,
     pub(super) allow_unauthenticated: bool,
     pub(super) key_header: Option<String>,
+    pub(super) keep_headers: Vec<String>,
+    /// Unset, it acts as false, but a compressed body gives a warning.
+    pub(super) decompress: Option<bool>,
+    pub(super) challenge: Option<Challenger>,
+    pub(super) verify_token: Option<String>,
     pub(super) max_body_bytes: usize,
     pub(super) max_connections: usize,
     pub(super) requests_per_second: u32,
@@ -37,10 +45,17 @@ impl Default for Config {
             address: None,
             port: 8090,
             token: None,
+            previous_token: None,
+            token_header: None,
             secret: None,
+            previous_secret: None,
             signature: None,
             allow_unauthenticated: false,
             key_header: None,
+            keep_headers: Vec::new(),
+            decompress: None,
+            challenge: None,
+            verify_token: None,
             max_body_bytes: 1 << 20,
             max_connections: 256,
             requests_per_second: 1000,
@@ -52,23 +67,35 @@ impl Default for Config {
     }
 }
 
-/// Where a request has its signature. The defaults are GitHub's.
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Signature {
-    pub(super) header: String,
-    pub(super) prefix: String,
-    pub(super) encoding: Encoding,
+    pub(super) scheme: Scheme,
+    pub(super) header: Option<String>,
+    pub(super) prefix: Option<String>,
+    pub(super) encoding: Option<Encoding>,
+    pub(super) max_age_secs: Option<u64>,
 }
 
-impl Default for Signature {
-    fn default() -> Self {
-        Self {
-            header: "X-Hub-Signature-256".to_owned(),
-            prefix: "sha256=".to_owned(),
-            encoding: Encoding::Hex,
-        }
-    }
+/// What a sender signs.
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Scheme {
+    /// The body alone, as GitHub does.
+    #[default]
+    Body,
+    Stripe,
+    Slack,
+    /// Standard Webhooks.
+    Standard,
+}
+
+/// A sender that delivers events only to an address that has returned its challenge.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Challenger {
+    Slack,
+    Meta,
 }
 
 #[derive(Clone, Copy, Deserialize)]

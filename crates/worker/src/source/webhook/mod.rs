@@ -1,11 +1,16 @@
 //! The source `webhook`: publishes the body of each request, and answers when the broker has it.
 
 mod auth;
+mod body;
+mod challenge;
 mod config;
+mod envelope;
 mod outcome;
 mod queue;
+mod refusals;
 mod request;
 mod server;
+mod signature;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -17,6 +22,7 @@ use tokio::net::TcpListener;
 
 use self::config::{Config, Tls};
 use self::queue::Queue;
+use self::refusals::Refusals;
 use self::request::Checks;
 use self::server::Server;
 use super::publisher::Target;
@@ -48,6 +54,7 @@ impl Webhook {
         let server = Server {
             checks: Checks::new(config)?,
             queue: Queue::new(Duration::from_millis(config.publish_timeout_ms.into())),
+            refusals: Refusals::default(),
             tls: config.tls.as_ref().map(Tls::acceptor).transpose()?,
             max_connections: config.max_connections,
             read_timeout: Duration::from_millis(config.read_timeout_ms.into()),

@@ -1,13 +1,20 @@
 //! How a request ends.
 
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{
+    ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use hyper::{Response, StatusCode};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Outcome {
     Published,
+    /// The health check of a load balancer.
+    Probe,
+    Challenge,
     Invalid,
     Unauthorized,
+    Expired,
+    NotGzip,
     WrongMethod,
     TooSlow,
     TooLarge,
@@ -19,10 +26,14 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Published,
+        Self::Probe,
+        Self::Challenge,
         Self::Invalid,
         Self::Unauthorized,
+        Self::Expired,
+        Self::NotGzip,
         Self::WrongMethod,
         Self::TooSlow,
         Self::TooLarge,
@@ -36,8 +47,12 @@ impl Outcome {
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Published => "published",
+            Self::Probe => "probe",
+            Self::Challenge => "challenge",
             Self::Invalid => "invalid",
             Self::Unauthorized => "unauthorized",
+            Self::Expired => "expired",
+            Self::NotGzip => "not_gzip",
             Self::WrongMethod => "wrong_method",
             Self::TooSlow => "too_slow",
             Self::TooLarge => "too_large",
@@ -52,6 +67,7 @@ impl Outcome {
         let retry = |seconds| Some((RETRY_AFTER, seconds));
         let (status, header, text) = match self {
             Self::Published => (StatusCode::OK, None, "the broker has the record"),
+            Self::Probe | Self::Challenge => (StatusCode::OK, None, "send events by POST or PUT"),
             Self::Invalid => (
                 StatusCode::BAD_REQUEST,
                 None,
@@ -61,6 +77,16 @@ impl Outcome {
                 StatusCode::UNAUTHORIZED,
                 Some((WWW_AUTHENTICATE, "Bearer")),
                 "the token or the signature is missing or wrong",
+            ),
+            Self::Expired => (
+                StatusCode::UNAUTHORIZED,
+                Some((WWW_AUTHENTICATE, "Bearer")),
+                "the signature's time is not within signature.max_age_secs: sign it again",
+            ),
+            Self::NotGzip => (
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                None,
+                "the body is encoded, but not as valid gzip: use gzip or no encoding",
             ),
             Self::WrongMethod => (
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -95,7 +121,12 @@ impl Outcome {
         };
         let mut response = Response::new(format!("{text}\n"));
         *response.status_mut() = status;
-        for (name, value) in header.into_iter().chain([(CONTENT_TYPE, "text/plain")]) {
+        // A challenge is the client's own text, which no browser may take for a page.
+        let plain = [
+            (CONTENT_TYPE, "text/plain"),
+            (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        ];
+        for (name, value) in header.into_iter().chain(plain) {
             let value = HeaderValue::from_static(value);
             response.headers_mut().insert(name, value);
         }

@@ -1,33 +1,41 @@
 //! Turns a request into a record, unless it fails a check or exceeds a limit.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
-use hyper::header::HeaderName;
-use hyper::{Method, Request};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONTENT_ENCODING, HeaderName};
+use hyper::{HeaderMap, Method, Request};
 use rivven_protocol::BatchRecord;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::auth::Auth;
+use super::body::{Bodies, Body};
+use super::challenge::Challenges;
 use super::config::{Config, header_name};
+use super::envelope::Envelope;
 use super::outcome::Outcome;
-use crate::source::publisher::MAX_RECORD_BYTES;
+use crate::status::Status;
 
-/// The memory limit for all request bodies of a source that the broker has not yet stored.
-const MEMORY_BYTES: usize = 32 << 20;
-/// The memory charged per request in addition to its body. It limits the number of small requests.
-const OVERHEAD_BYTES: usize = 32 << 10;
+const UNMARKED: &str = "compressed bodies are published as they are, without a mark: set decompress: true to unpack gzip, keep_headers: [Content-Encoding] to mark them, or decompress: false if readers expect them";
+
+pub(super) enum Admitted {
+    /// A record, and its share of the memory.
+    Record(BatchRecord, OwnedSemaphorePermit),
+    /// The text that the sender wants back.
+    Challenge(String),
+}
 
 pub(super) struct Checks {
     auth: Auth,
+    challenges: Challenges,
     key_header: Option<HeaderName>,
-    max_body_bytes: usize,
-    memory: Arc<Semaphore>,
+    bodies: Bodies,
+    decompress: Option<bool>,
+    envelope: Option<Envelope>,
     /// The time between requests at the configured rate. `None` if there is no rate limit.
     interval: Option<Duration>,
     /// The time until which requests have used up the rate.
@@ -36,39 +44,44 @@ pub(super) struct Checks {
 
 impl Checks {
     pub(super) fn new(config: &Config) -> Result<Self> {
-        ensure!(
-            (1..=MAX_RECORD_BYTES).contains(&config.max_body_bytes),
-            "max_body_bytes is out of range: set 1 to {MAX_RECORD_BYTES}"
-        );
         let key_header = config.key_header.as_deref();
         let key_header = key_header.map(|name| header_name("key_header", name));
         Ok(Self {
             auth: Auth::new(config)?,
+            challenges: Challenges::new(config)?,
             key_header: key_header.transpose()?,
-            max_body_bytes: config.max_body_bytes,
-            memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
+            bodies: Bodies::new(config.max_body_bytes)?,
+            decompress: config.decompress,
+            envelope: Envelope::new(config)?,
             interval: Duration::from_secs(1).checked_div(config.requests_per_second),
             used_until: Mutex::new(Instant::now()),
         })
     }
 
-    /// Returns the record, and its share of the memory.
-    pub(super) async fn record(
+    pub(super) async fn admit(
         &self,
         request: Request<Incoming>,
         deadline: Instant,
-    ) -> Result<(BatchRecord, OwnedSemaphorePermit), Outcome> {
+        status: &Status,
+    ) -> Result<Admitted, Outcome> {
         let (head, body) = request.into_parts();
-        if !matches!(head.method, Method::POST | Method::PUT) {
-            return Err(Outcome::WrongMethod);
+        match (head.method, self.challenges.in_query(head.uri.query())) {
+            (Method::POST | Method::PUT, _) => {}
+            (Method::GET, Some(challenge)) => return challenge.map(Admitted::Challenge),
+            // A 200 for a body would tell its sender that it was published.
+            (Method::GET | Method::HEAD, _) if head.uri.path() == "/" && body.is_end_stream() => {
+                return Err(Outcome::Probe);
+            }
+            _ => return Err(Outcome::WrongMethod),
         }
-        if !self.auth.admits(&head.headers) {
-            return Err(Outcome::Unauthorized);
+        let claim = self.auth.admit(&head.headers)?;
+        let read = timeout_at(deadline, self.bodies.read(body)).await;
+        let body = read.map_err(|_| Outcome::TooSlow)??;
+        if let Some(claim) = claim {
+            claim.check(&body.bytes)?;
         }
-        let read = timeout_at(deadline, self.read(body)).await;
-        let (value, memory) = read.map_err(|_| Outcome::TooSlow)??;
-        if !self.auth.admits_body(&head.headers, &value) {
-            return Err(Outcome::Unauthorized);
+        if let Some(challenge) = self.challenges.in_body(&body.bytes) {
+            return Ok(Admitted::Challenge(challenge));
         }
         let key = self.key_header.as_ref().map(|name| {
             let key = head.headers.get(name).filter(|key| !key.is_empty());
@@ -76,50 +89,44 @@ impl Checks {
                 .ok_or(Outcome::Invalid)
         });
         let key = key.transpose()?;
-        // Readers take a record without a value for a deletion.
-        if value.is_empty() {
-            return Err(Outcome::Invalid);
-        }
-        // Checked last, so that unauthenticated clients cannot use up the rate limit.
+        // After the login, so that strangers cannot use up the rate, and before the work of decompressing.
         if !self.is_within_rate() {
             return Err(Outcome::RateLimited);
         }
-        let value = value.into();
-        Ok((BatchRecord { key, value }, memory))
+        let Body { bytes, memory } = self.value(head.headers, body, status)?;
+        let value = bytes.into();
+        Ok(Admitted::Record(BatchRecord { key, value }, memory))
     }
 
-    /// Takes memory as the bytes arrive, so that a client cannot reserve it by announcing a length.
-    async fn read(&self, mut body: Incoming) -> Result<(Vec<u8>, OwnedSemaphorePermit), Outcome> {
-        let announced = body.size_hint().exact();
-        let most = match announced.map(usize::try_from) {
-            None => self.max_body_bytes,
-            Some(Ok(length)) if length <= self.max_body_bytes => length,
-            Some(_) => return Err(Outcome::TooLarge),
-        };
-        let (mut bytes, mut memory) = (Vec::new(), self.reserve(OVERHEAD_BYTES)?);
-        while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.map_err(|_| Outcome::Invalid)?.into_data() else {
-                continue;
-            };
-            let length = bytes.len() + data.len();
-            if length > most {
-                return Err(Outcome::TooLarge);
+    fn value(
+        &self,
+        mut headers: HeaderMap,
+        mut body: Body,
+        status: &Status,
+    ) -> Result<Body, Outcome> {
+        let encoding = headers.get(CONTENT_ENCODING);
+        let encoding = encoding.map(|it| it.as_bytes().to_ascii_lowercase());
+        match (encoding.as_deref(), self.decompress) {
+            (None | Some(b"" | b"identity"), _) | (_, Some(false)) => {}
+            (Some(b"gzip" | b"x-gzip"), Some(true)) => {
+                body = self.bodies.gunzip(&body.bytes)?;
+                headers.remove(CONTENT_ENCODING);
             }
-            if length > bytes.capacity() {
-                let capacity = (2 * length).min(most);
-                memory.merge(self.reserve(capacity - bytes.capacity())?);
-                bytes.reserve_exact(capacity - bytes.len());
-            }
-            bytes.extend_from_slice(&data);
+            (_, Some(true)) => return Err(Outcome::NotGzip),
+            (_, None) => status.set_warning(
+                "BodiesCompressed",
+                self.envelope.is_none().then_some(UNMARKED),
+            ),
         }
-        Ok((bytes, memory))
-    }
-
-    /// Reserves memory without waiting, because requests that each hold a part could deadlock.
-    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Outcome> {
-        let bytes = u32::try_from(bytes).map_err(|_| Outcome::TooLarge)?;
-        let permit = self.memory.clone().try_acquire_many_owned(bytes);
-        permit.map_err(|_| Outcome::Overloaded)
+        // Readers take a record without a value for a deletion.
+        if body.bytes.is_empty() {
+            return Err(Outcome::Invalid);
+        }
+        let Some(envelope) = &self.envelope else {
+            return Ok(body);
+        };
+        let wrapped = envelope.wrap(&headers, &body.bytes);
+        self.bodies.hold(wrapped.map_err(|_| Outcome::Invalid)?)
     }
 
     /// Applies the rate limit, and allows a burst of one second's requests.

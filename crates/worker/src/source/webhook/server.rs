@@ -1,15 +1,16 @@
 //! Accepts connections, and answers one request on each.
 
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rivven_listener::{Slot, Slots};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,7 +21,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::outcome::Outcome;
 use super::queue::Queue;
-use super::request::Checks;
+use super::refusals::{HANDSHAKE, Refusals};
+use super::request::{Admitted, Checks};
 use crate::connector::Context;
 use crate::status::Status;
 
@@ -32,6 +34,7 @@ const GRACE: Duration = Duration::from_secs(1);
 pub(super) struct Server {
     pub(super) checks: Checks,
     pub(super) queue: Queue,
+    pub(super) refusals: Refusals,
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) max_connections: usize,
     pub(super) read_timeout: Duration,
@@ -94,7 +97,13 @@ impl Connection {
             };
             match timeout_at(self.deadline, tls.accept(stream)).await {
                 Ok(Ok(stream)) => self.exchange(stream).await,
-                Ok(Err(_)) => self.count(Outcome::Invalid),
+                Ok(Err(error)) => {
+                    // A health check that only connects gives another error.
+                    if error.kind() == ErrorKind::InvalidData {
+                        self.server.refusals.add(HANDSHAKE, &self.status);
+                    }
+                    self.count(Outcome::Invalid);
+                }
                 Err(_) => self.count(Outcome::TooSlow),
             }
         });
@@ -114,11 +123,7 @@ impl Connection {
         let has_request = AtomicBool::new(false);
         let service = service_fn(|request| {
             has_request.store(true, Ordering::Relaxed);
-            async move {
-                let outcome = self.answer(request).await;
-                self.count(outcome);
-                Ok::<_, Infallible>(outcome.response())
-            }
+            async move { Ok::<_, Infallible>(self.answer(request).await) }
         });
         let result = http1::Builder::new()
             // An idle connection would hold a slot, and closing it would race with its next request.
@@ -141,17 +146,26 @@ impl Connection {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Outcome {
-        let (record, memory) = match self.server.checks.record(request, self.deadline).await {
-            Ok(admitted) => admitted,
-            Err(outcome) => return outcome,
+    async fn answer(&self, request: Request<Incoming>) -> Response<String> {
+        let (server, status) = (&self.server, &self.status);
+        let outcome = match server.checks.admit(request, self.deadline, status).await {
+            Ok(Admitted::Record(record, memory)) => {
+                self.is_admitted.store(true, Ordering::Relaxed);
+                if server.queue.publish(record, memory).await {
+                    Outcome::Published
+                } else {
+                    Outcome::Unavailable
+                }
+            }
+            Ok(Admitted::Challenge(text)) => {
+                self.count(Outcome::Challenge);
+                return Outcome::Challenge.response().map(|_| text);
+            }
+            Err(outcome) => outcome,
         };
-        self.is_admitted.store(true, Ordering::Relaxed);
-        if self.server.queue.publish(record, memory).await {
-            Outcome::Published
-        } else {
-            Outcome::Unavailable
-        }
+        self.count(outcome);
+        server.refusals.note(outcome, status);
+        outcome.response()
     }
 
     fn count(&self, outcome: Outcome) {

@@ -1,5 +1,8 @@
 //! Tests the source `webhook`: its checks, its limits and the guarantees of its responses.
 
+mod records;
+mod senders;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -154,12 +157,16 @@ async fn only_requests_with_the_token_or_the_signature_are_published() {
     ] {
         assert_eq!(post(at, &headers, body).await.0, status, "{headers}{body}");
     }
-    let get = open(token, &format!("GET / HTTP/1.1\r\n{TOKEN}\r\n")).await;
+    let get = open(token, &format!("GET /any HTTP/1.1\r\n{TOKEN}\r\n")).await;
     assert_eq!(answer(get).await.0, 405);
 
     let url = format!("https://{tls}/");
-    let plain = client().post(url.replace("https", "http")).body(BODY);
-    assert!(plain.bearer_auth("open-sesame").send().await.is_err());
+    for _ in 0..5 {
+        let plain = client().post(url.replace("https", "http")).body(BODY);
+        assert!(plain.bearer_auth("open-sesame").send().await.is_err());
+    }
+    let warns = |report: &Value| report["warnings"].to_string().contains("TLS handshake");
+    worker.reports("tls", warns).await;
     let root = reqwest::Certificate::from_pem(certificate.pem().as_bytes()).unwrap();
     let https = reqwest::Client::builder().no_proxy().tls_certs_only([root]);
     let request = https.build().unwrap().post(url).bearer_auth("open-sesame");
@@ -193,6 +200,36 @@ async fn settings_that_would_not_protect_the_port_are_refused() {
         (json!({ "max_body_bytes": 9 << 20 }), "out of range"),
         (json!({ "max_connections": 0 }), "out of range"),
         (json!({ "read_timeout_ms": 0 }), "read_timeout_ms is 0"),
+        (
+            json!({ "previous_secret": "old" }),
+            "no effect without secret",
+        ),
+        (json!({ "previous_token": "" }), "previous_token is empty"),
+        (
+            json!({ "secret": "new", "previous_secret": "" }),
+            "previous_secret is empty",
+        ),
+        (
+            json!({ "secret": "whsec_", "signature": { "scheme": "standard" } }),
+            "secret is empty",
+        ),
+        (
+            json!({ "secret": "a b", "signature": { "scheme": "standard" } }),
+            "not base64",
+        ),
+        (
+            json!({ "secret": "new", "signature": { "max_age_secs": 9 } }),
+            "has no age",
+        ),
+        (json!({ "challenge": "meta" }), "set verify_token"),
+        (
+            json!({ "keep_headers": ["Authorization"] }),
+            "to every reader",
+        ),
+        (
+            json!({ "token_header": "X-T", "keep_headers": ["x-t"] }),
+            "to every reader",
+        ),
         (json!({ "tls": {} }), "needs a certificate"),
     ];
     let (at, mut sources) = (address(), Map::new());

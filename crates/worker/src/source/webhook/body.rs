@@ -1,0 +1,98 @@
+//! Reads and decompresses bodies, within the limits of their size and of the source's memory.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use flate2::bufread::MultiGzDecoder;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::outcome::Outcome;
+use crate::source::publisher::MAX_RECORD_BYTES;
+
+/// The memory limit for all request bodies of a source that the broker has not yet stored.
+const MEMORY_BYTES: usize = 32 << 20;
+/// The memory charged per request in addition to its body. It limits the number of small requests.
+const OVERHEAD_BYTES: usize = 32 << 10;
+
+pub(super) struct Bodies {
+    max_bytes: usize,
+    memory: Arc<Semaphore>,
+}
+
+pub(super) struct Body {
+    pub(super) bytes: Vec<u8>,
+    pub(super) memory: OwnedSemaphorePermit,
+}
+
+impl Bodies {
+    pub(super) fn new(max_bytes: usize) -> Result<Self> {
+        ensure!(
+            (1..=MAX_RECORD_BYTES).contains(&max_bytes),
+            "max_body_bytes is out of range: set 1 to {MAX_RECORD_BYTES}"
+        );
+        let memory = Arc::new(Semaphore::new(MEMORY_BYTES));
+        Ok(Self { max_bytes, memory })
+    }
+
+    /// Takes memory as the bytes arrive, so that a client cannot reserve it by announcing a length.
+    pub(super) async fn read(&self, mut incoming: Incoming) -> Result<Body, Outcome> {
+        let most = match incoming.size_hint().exact().map(usize::try_from) {
+            None => self.max_bytes,
+            Some(Ok(length)) if length <= self.max_bytes => length,
+            Some(_) => return Err(Outcome::TooLarge),
+        };
+        let mut body = self.hold(Vec::new())?;
+        while let Some(frame) = incoming.frame().await {
+            if let Ok(data) = frame.map_err(|_| Outcome::Invalid)?.into_data() {
+                self.append(&mut body, &data, most)?;
+            }
+        }
+        Ok(body)
+    }
+
+    pub(super) fn gunzip(&self, compressed: &[u8]) -> Result<Body, Outcome> {
+        let (mut decoder, mut buffer) = (MultiGzDecoder::new(compressed), [0; 8 << 10]);
+        let mut body = self.hold(Vec::new())?;
+        loop {
+            match decoder.read(&mut buffer).map_err(|_| Outcome::NotGzip)? {
+                0 => return Ok(body),
+                length => self.append(&mut body, &buffer[..length], self.max_bytes)?,
+            }
+        }
+    }
+
+    /// Charges the memory of a record's value.
+    pub(super) fn hold(&self, mut bytes: Vec<u8>) -> Result<Body, Outcome> {
+        if bytes.len() > MAX_RECORD_BYTES {
+            return Err(Outcome::TooLarge);
+        }
+        bytes.shrink_to_fit();
+        let memory = self.reserve(OVERHEAD_BYTES + bytes.len())?;
+        Ok(Body { bytes, memory })
+    }
+
+    fn append(&self, body: &mut Body, data: &[u8], most: usize) -> Result<(), Outcome> {
+        let Body { bytes, memory } = body;
+        let length = bytes.len() + data.len();
+        if length > most {
+            return Err(Outcome::TooLarge);
+        }
+        if length > bytes.capacity() {
+            let capacity = (2 * length).min(most);
+            memory.merge(self.reserve(capacity - bytes.capacity())?);
+            bytes.reserve_exact(capacity - bytes.len());
+        }
+        bytes.extend_from_slice(data);
+        Ok(())
+    }
+
+    /// Reserves memory without waiting, because requests that each hold a part could deadlock.
+    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Outcome> {
+        let bytes = u32::try_from(bytes).map_err(|_| Outcome::TooLarge)?;
+        let permit = self.memory.clone().try_acquire_many_owned(bytes);
+        permit.map_err(|_| Outcome::Overloaded)
+    }
+}

@@ -1,0 +1,106 @@
+//! Kept headers, compressed bodies, and the key on its way to a receiver.
+
+use std::io::Write;
+use std::net::SocketAddr;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use hyper::header::HeaderValue;
+use serde_json::{Value, json};
+
+use super::{TOKEN, post, start, values};
+use crate::support::broker::Broker;
+use crate::support::process::client;
+use crate::support::receiver::{Receiver, accept};
+use crate::support::worker::{Worker, sink};
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn request(at: SocketAddr, body: &[u8]) -> reqwest::RequestBuilder {
+    let request = client().post(format!("http://{at}/"));
+    request.bearer_auth("open-sesame").body(body.to_vec())
+}
+
+#[tokio::test]
+async fn chosen_headers_are_kept_beside_the_body() {
+    let broker = Broker::start().await;
+    let settings = json!({ "keep_headers": ["X-Event", "X-Absent"], "max_body_bytes": 8 << 20 });
+    let (_worker, [at]) = start(&broker, [("t", settings)]).await;
+    let headers = format!("{TOKEN}X-Event: a\r\nX-Other: c\r\nX-Event: b\r\n");
+    for body in ["[12345678901234567890.10]", "a=\"b\"", "\0"] {
+        assert_eq!(post(at, &headers, body).await.0, 200);
+    }
+    // In base64, the record would be too large for the broker.
+    assert_eq!(post(at, TOKEN, &"\0".repeat(7 << 20)).await.0, 413);
+    let expected = [
+        r#""body":[12345678901234567890.10]"#,
+        r#""body_text":"a=\"b\"""#,
+        r#""body_base64":"AA==""#,
+    ];
+    let expected = expected.map(|body| format!(r#"{{"headers":{{"x-event":"a, b"}},{body}}}"#));
+    assert_eq!(values(&broker, "t").await, expected);
+}
+
+#[tokio::test]
+async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
+    let broker = Broker::start().await;
+    let sources = [
+        (
+            "unpacked",
+            json!({ "decompress": true, "max_body_bytes": 100, "keep_headers": ["X"] }),
+        ),
+        ("marked", json!({ "keep_headers": ["X"] })),
+        ("expected", json!({ "decompress": false })),
+        ("default", json!({})),
+    ];
+    let (worker, [unpacked, marked, expected, default]) = start(&broker, sources).await;
+    let text = "x".repeat(100);
+    let body = gzip(&text);
+    for (at, encoding, body, status) in [
+        (unpacked, "gzip", &body[..], 200),
+        (unpacked, "gzip", &[body.clone(), gzip("x")].concat(), 413),
+        (unpacked, "gzip", &body[..body.len() - 1], 415),
+        (unpacked, "gzip", &gzip(""), 400),
+        (unpacked, "br", &body, 415),
+        (marked, "gzip", &body, 200),
+        (expected, "gzip", &body, 200),
+        (default, "gzip", &body, 200),
+    ] {
+        let request = request(at, body).header("Content-Encoding", encoding);
+        assert_eq!(request.send().await.unwrap().status(), status);
+    }
+    let record = json!({ "headers": {}, "body_text": text });
+    assert_eq!(broker.events("unpacked", 1).await, [record]);
+    let record = json!({ "headers": { "content-encoding": "gzip" }, "body_base64": BASE64_STANDARD.encode(&body) });
+    assert_eq!(broker.events("marked", 1).await, [record]);
+    assert_eq!(broker.records("default").await[0].value, body);
+    for name in ["unpacked", "marked", "expected", "default"] {
+        let report = worker.reports(name, |_| true).await;
+        assert_eq!(report["warnings"].is_array(), name == "default", "{report}");
+    }
+}
+
+#[tokio::test]
+async fn the_http_sink_can_send_the_key() {
+    let broker = Broker::start().await;
+    let (_source, [at]) = start(&broker, [("t", json!({ "key_header": "X-Id" }))]).await;
+    for key in [&b"d\"1"[..], b"\xff"] {
+        let request = request(at, b"{}").header("X-Id", HeaderValue::from_bytes(key).unwrap());
+        assert_eq!(request.send().await.unwrap().status(), 200);
+    }
+    broker.publish("t", 0, ["{}"]).await;
+    let receiver = Receiver::start(accept).await;
+    let config = json!({ "url": receiver.url(), "include_key": true, "batch_size": 3 });
+    let worker = Worker::sink(&broker, &sink("http", "g", "t", &config));
+    worker.processed("out", 3).await;
+    let parse = |body: &String| serde_json::from_str::<Vec<Value>>(body).unwrap();
+    let records: Vec<_> = receiver.bodies().iter().flat_map(parse).collect();
+    assert_eq!(records[0]["key"], "d\"1");
+    assert_eq!(records[1]["key_base64"], "/w==");
+    assert_eq!(records[2].get("key"), Some(&Value::Null));
+}

@@ -165,7 +165,8 @@ impl Router {
                     result => return Ok((result?, (connection, number))),
                 }
             }
-            let mut connection = open(&address, config, self.context.status.role)
+            // Boxed, or the future of every request would have the size of a TLS handshake.
+            let mut connection = Box::pin(open(&address, config, self.context.status.role))
                 .await
                 .inspect_err(|error| {
                     // The broker and its proxy close a new connection that exceeds their limit.

@@ -4,7 +4,7 @@ mod pool;
 mod queue;
 mod recovery;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -81,8 +81,8 @@ pub(crate) struct Publisher {
     _closes_pool: DropGuard,
     recovery: Recovery,
     partitions: HashMap<String, u32>,
-    /// The topics that this publisher has written to.
-    used: HashSet<String>,
+    /// The topics that this publisher has written to, and their numbers of partitions.
+    used: HashMap<String, u32>,
     /// When the database logged the last change in the buffer.
     logged_at: Option<DateTime<Utc>>,
     flushed_at: Instant,
@@ -103,7 +103,7 @@ impl Publisher {
             _closes_pool: closed.drop_guard(),
             recovery: Recovery::new(context),
             partitions: HashMap::new(),
-            used: HashSet::new(),
+            used: HashMap::new(),
             logged_at: None,
             flushed_at: Instant::now(),
             marks: None,
@@ -165,15 +165,11 @@ impl Publisher {
         route: Route,
         record: BatchRecord,
     ) -> Result<()> {
-        let count = self.partitions(topic).await?;
-        if let Some(marks) = &self.marks
-            && !self.used.contains(topic)
-        {
-            self.recovery
-                .outwait_earlier_run(&self.pool, marks, topic, count)
-                .await;
-            self.used.insert(topic.to_owned());
-        }
+        // The rare steps are boxed, because this future is built and moved for every record.
+        let count = match self.used.get(topic) {
+            Some(count) => *count,
+            None => Box::pin(self.begin(topic)).await?,
+        };
         let (indexes, chain) = match route {
             Route::Hash(hash) => {
                 let index = u32::try_from(hash % u64::from(count))?;
@@ -203,7 +199,9 @@ impl Publisher {
             self.is_at_barrier |= longest >= MAX_CHAIN;
             state.is_sending |=
                 state.queue.waiting >= LINGER_RECORDS || state.queue.bytes >= LINGER_BYTES;
-            self.pool.dispatch(&mut state);
+            if !state.is_saturated {
+                self.pool.dispatch(&mut state);
+            }
             note_receipts(&mut state, self.marks.as_mut());
             has_room(&state) && !state.is_paused
         };
@@ -216,7 +214,7 @@ impl Publisher {
             .as_ref()
             .is_some_and(|marks| marks.unchecked() > MAX_UNCHECKED)
         {
-            self.check(Check::Routine).await?;
+            Box::pin(self.check(Check::Routine)).await?;
         }
         Ok(())
     }
@@ -257,11 +255,23 @@ impl Publisher {
                 state.is_paused && state.in_flight == 0
             };
             if must_recover {
-                self.recovery.step(&self.pool, self.marks.as_mut()).await?;
+                Box::pin(self.recovery.step(&self.pool, self.marks.as_mut())).await?;
             } else {
                 self.pool.changed.notified().await;
             }
         }
+    }
+
+    /// Prepares the first record of a topic, and returns the number of its partitions.
+    async fn begin(&mut self, topic: &str) -> Result<u32> {
+        let count = self.partitions(topic).await?;
+        if let Some(marks) = &self.marks {
+            self.recovery
+                .outwait_earlier_run(&self.pool, marks, topic, count)
+                .await;
+        }
+        self.used.insert(topic.to_owned(), count);
+        Ok(count)
     }
 
     async fn partitions(&mut self, topic: &str) -> Result<u32> {

@@ -39,6 +39,9 @@ pub(super) struct State {
     pub(super) error: Option<anyhow::Error>,
     pub(super) receipts: Vec<Receipt>,
     pub(super) in_flight: usize,
+    /// Records wait, and no connection is free or may be opened. Another record changes nothing then: the
+    /// next response, connection or tick dispatches it.
+    pub(super) is_saturated: bool,
     is_own_busy: bool,
     /// Idle connections. The most recent is reused first, so that unneeded ones time out.
     idle: Vec<(Box<Broker>, Instant)>,
@@ -140,11 +143,12 @@ impl Pool {
         }
         state.is_sending &= state.queue.waiting > 0;
         let wants_more = state.has_work();
-        if wants_more
+        let grows = wants_more
             && !state.has_failed_to_connect
             && state.connecting < MAX_CONNECTING
-            && self.share.may_grow(state.extra)
-        {
+            && self.share.may_grow(state.extra);
+        state.is_saturated = wants_more && !grows;
+        if grows {
             state.extra += 1;
             state.connecting += 1;
             // Created here, so that the budget counts it before the next decision.

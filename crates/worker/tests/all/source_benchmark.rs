@@ -21,8 +21,16 @@ use crate::support::process::{Process, output};
 use crate::support::relay::accepted;
 use crate::support::worker::Worker;
 
+const COLUMNS: &str = "(id serial PRIMARY KEY, customer_id int, note text)";
 const BARE_CONNECTIONS: usize = 90;
-const MIN_RATIO: f64 = 0.8;
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Work {
+    Copy,
+    /// With this `ordering`.
+    Stream(&'static str),
+}
 
 /// The records per second that plain broker connections reach, each publishing a share of the records.
 async fn bare_rate(broker: &Broker, topic: &str, partitions: u32, records: &[MessageData]) -> f64 {
@@ -56,7 +64,12 @@ async fn bare_rate(broker: &Broker, topic: &str, partitions: u32, records: &[Mes
 }
 
 /// Changes a second that PostgreSQL sends to a client that stores nothing.
-fn recvlogical_rate(database: &Postgres, table: &str, rows: u32) -> f64 {
+fn recvlogical_rate(database: &Postgres, rows: u32) -> f64 {
+    database.sql(&format!(
+        "CREATE TABLE bare {COLUMNS}; CREATE PUBLICATION bare FOR TABLE bare"
+    ));
+    database.sql("SELECT pg_create_logical_replication_slot('bare', 'pgoutput')");
+    insert(database, "bare", rows);
     let end = database.sql("SELECT pg_current_wal_flush_lsn()");
     let psql = database.psql("");
     let arguments: Vec<_> = psql.get_args().collect();
@@ -75,7 +88,7 @@ fn recvlogical_rate(database: &Postgres, table: &str, rows: u32) -> f64 {
             "-f/dev/null",
         ])
         .args(["--slot=bare", "--option=proto_version=1"])
-        .arg(format!("--option=publication_names={table}"))
+        .arg("--option=publication_names=bare")
         .arg(format!("--endpos={end}"));
     let started = Instant::now();
     output(&mut command);
@@ -98,9 +111,7 @@ fn rows_or(default: u32) -> u32 {
 
 /// Creates a table and its topic, and returns their source.
 async fn prepare(broker: &Broker, database: &Postgres, table: &str, partitions: u32) -> Value {
-    database.sql(&format!(
-        "CREATE TABLE {table} (id serial PRIMARY KEY, customer_id int, note text)"
-    ));
+    database.sql(&format!("CREATE TABLE {table} {COLUMNS}"));
     broker.create(table, partitions).await;
     let mut source = database.source(&json!([table]));
     source["topic"] = json!(table);
@@ -109,9 +120,21 @@ async fn prepare(broker: &Broker, database: &Postgres, table: &str, partitions: 
     source
 }
 
+/// The processor time of the database's sessions that have ended.
+fn sessions_cpu_seconds(database: &Postgres) -> f64 {
+    let file = database.sql("SELECT pg_read_file('postmaster.pid')");
+    let path = format!("/proc/{}/stat", file.lines().next().unwrap());
+    let stat = std::fs::read_to_string(path).unwrap();
+    // `cutime` and `cstime`, in hundredths of a second.
+    let ticks = stat.split(' ').skip(15).take(2);
+    ticks.map(|it| it.parse::<f64>().unwrap()).sum::<f64>() / 100.0
+}
+
 struct Run {
     rate: f64,
     peak_mib: u64,
+    /// Where the time went.
+    details: String,
     records: Vec<MessageData>,
 }
 
@@ -123,6 +146,7 @@ async fn run(
     table: &str,
     rows: u32,
 ) -> Run {
+    let before = [broker.process.cpu_seconds(), sessions_cpu_seconds(database)];
     let started = Utc::now().timestamp_millis();
     // With the default number of connections.
     let config =
@@ -131,6 +155,8 @@ async fn run(
     worker.processed("in", rows.into()).await;
     worker.reports("in", |it| it["copy"].is_null()).await;
     database.published().await;
+    let of_worker = worker.process.cpu_seconds();
+    let of_broker = broker.process.cpu_seconds() - before[0];
     let peak_mib = worker.process.peak_mib();
     assert_eq!(worker.process.terminate().await, Some(0));
 
@@ -140,90 +166,142 @@ async fn run(
         event["data"]["id"].as_str().unwrap().to_owned()
     };
     let ids: HashSet<_> = records.iter().map(id).collect();
+    let of_database = sessions_cpu_seconds(database) - before[1];
     let count = database.sql(&format!("SELECT count(*) FROM {table}"));
     assert_eq!(
         (ids.len(), records.len().to_string()),
         (records.len(), count)
     );
     records.retain(|record| record.timestamp >= started);
-    let ended = records.iter().map(|record| record.timestamp).max().unwrap();
+    let mut times: Vec<_> = records.iter().map(|record| record.timestamp).collect();
+    times.sort_unstable();
+    let (first, ended) = (times[0] - started, times[times.len() - 1]);
+    let gap = times.windows(2).map(|it| it[1] - it[0]).max().unwrap();
     Run {
+        details: format!(
+            "first record after {first} ms, longest pause {gap} ms; CPU of the worker {of_worker:.2} s, of PostgreSQL {of_database:.2} s, of the broker {of_broker:.2} s"
+        ),
         rate: f64::from(rows) * 1000.0 / f64::from(u32::try_from(ended - started).unwrap()),
         peak_mib,
         records,
     }
 }
 
+/// Times a worker on a new table and topic.
+async fn measure(
+    (broker, address): (&Broker, SocketAddr),
+    database: &Postgres,
+    (table, partitions): (&str, u32),
+    work: Work,
+    rows: u32,
+) -> Run {
+    let mut source = prepare(broker, database, table, partitions).await;
+    if let Work::Stream(ordering) = work {
+        source["config"]["ordering"] = json!(ordering);
+        // The first run copies the table, so that the second one streams.
+        insert(database, table, 100);
+        run((broker, address), database, &source, table, 100).await;
+    }
+    insert(database, table, rows);
+    let run = run((broker, address), database, &source, table, rows).await;
+    database
+        .wait_for("NOT bool_or(active) FROM pg_replication_slots")
+        .await;
+    // Otherwise autovacuum would read the table during a later measurement.
+    database.sql(&format!(
+        "SELECT pg_drop_replication_slot('{table}'); DROP TABLE {table}"
+    ));
+    run
+}
+
+fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// Returns the medians of the worker's rate, the bare rate and their ratio, and the peak memory.
+async fn compare(
+    broker: &Broker,
+    database: &Postgres,
+    (name, partitions): (&str, u32),
+    work: Work,
+    (pairs, rows): (u32, u32),
+) -> ([f64; 3], u64) {
+    let (mut results, mut records, mut peak_mib) = (Vec::new(), Vec::new(), 0);
+    for pair in 0..pairs {
+        let table = format!("{name}{partitions}{pair}");
+        let (mut rate, mut bare) = (0.0, 0.0);
+        // The sides take turns to go first, because the speed of a disk drifts.
+        for is_worker in [pair % 2 == 0, pair % 2 == 1] {
+            if is_worker {
+                let run = measure(
+                    (broker, broker.address),
+                    database,
+                    (&table, partitions),
+                    work,
+                    rows,
+                )
+                .await;
+                println!("{table}: worker {:.0}/s, {}", run.rate, run.details);
+                (rate, records, peak_mib) = (run.rate, run.records, peak_mib.max(run.peak_mib));
+            } else {
+                let before = broker.process.cpu_seconds();
+                bare = bare_rate(broker, &format!("{table}b"), partitions, &records).await;
+                let cpu = broker.process.cpu_seconds() - before;
+                println!("{table}: bare {bare:.0}/s; CPU of the broker {cpu:.2} s");
+            }
+        }
+        results.push([rate, bare, rate / bare]);
+    }
+    let medians = [0, 1, 2].map(|column| median(results.iter().map(|it| it[column])));
+    (medians, peak_mib)
+}
+
 #[tokio::test]
 async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
-    let rows = rows_or(if is_full { 240_000 } else { 200 });
-    let broker = if is_full {
-        Broker::start_alone().await
-    } else {
-        Broker::start().await
-    };
-    let database = Postgres::start("").await;
+    let rows = rows_or(if is_full { 80_000 } else { 200 });
+    let (broker, database) = (Broker::start_on_disk().await, Postgres::start("").await);
+    let is_in_memory = rustix::fs::statfs(broker.data.path()).unwrap().f_type == TMPFS_MAGIC;
+    assert!(!(is_full && is_in_memory), "/var/tmp must be on a disk");
     let mut lines = vec![
-        "| Work | Partitions | Rows | Worker | 90 bare connections | Ratio | `pg_recvlogical` | Peak memory |".to_owned(),
+        "| Work | Partitions | Rows | Runs | Worker | 90 bare connections | Ratio | Peak memory |"
+            .to_owned(),
         "|---|---|---|---|---|---|---|---|".to_owned(),
     ];
-    let least = bounds::limit(MIN_RATIO, MIN_RATIO / 3.0);
     let mut holds = true;
     for partitions in [1, 6] {
-        let table = &format!("orders{partitions}");
-        let mut source = prepare(&broker, &database, table, partitions).await;
-        for (work, ordering, rows) in [
-            ("copy", None, rows),
-            ("stream, `ordering: row`", Some("row"), rows),
+        for (name, title, work, pairs, target) in [
+            ("copy", "copy", Work::Copy, 1, 0.8),
             (
-                "stream, `ordering: partition`",
-                Some("partition"),
-                (rows / 3000).max(1) * 100,
+                "stream",
+                "stream, `ordering: row`",
+                Work::Stream("row"),
+                5,
+                0.9,
             ),
         ] {
-            let is_compared = ordering != Some("partition");
-            if !is_compared && !is_full {
-                continue;
-            }
-            let mut recvlogical = String::new();
-            if ordering == Some("row") {
-                database.sql("SELECT pg_create_logical_replication_slot('bare', 'pgoutput')");
-                insert(&database, table, rows);
-                recvlogical = format!("{:.0}/s", recvlogical_rate(&database, table, rows));
-                database
-                    .wait_for("NOT bool_or(active) FROM pg_replication_slots")
-                    .await;
-                database.sql("SELECT pg_drop_replication_slot('bare')");
-            } else {
-                insert(&database, table, rows);
-            }
-            if let Some(ordering) = ordering {
-                source["config"]["ordering"] = json!(ordering);
-            }
-            let Run {
-                rate,
-                peak_mib,
-                records,
-            } = run((&broker, broker.address), &database, &source, table, rows).await;
-            let mut comparison = " | ".to_owned();
-            if is_compared {
-                let topic = format!("bare{}", lines.len());
-                let bare = bare_rate(&broker, &topic, partitions, &records).await;
-                comparison = format!("{bare:.0}/s | {:.2}", rate / bare);
-                holds &= rate / bare >= least;
-            }
-            holds &= peak_mib < MAX_MIB;
-            lines.push(format!(
-                "| {work} | {partitions} | {rows} | {rate:.0}/s | {comparison} | {recvlogical} | {peak_mib} MiB |"
-            ));
+            let pairs = if is_full { pairs } else { 1 };
+            let ([rate, bare, ratio], peak_mib) =
+                compare(&broker, &database, (name, partitions), work, (pairs, rows)).await;
+            holds &= ratio >= bounds::limit(target, target / 3.0) && peak_mib < MAX_MIB;
+            lines.push(format!("| {title} | {partitions} | {rows} | {pairs} | {rate:.0}/s | {bare:.0}/s | {ratio:.2} | {peak_mib} MiB |"));
         }
     }
-    // With one test thread, the name of the test is on the current line.
+    for partitions in [1, 6, 24].into_iter().filter(|_| is_full) {
+        let (table, rows) = (format!("ordered{partitions}"), 1000 * (partitions + 1));
+        let (at, work) = ((&broker, broker.address), Work::Stream("partition"));
+        let Run { rate, peak_mib, .. } =
+            measure(at, &database, (&table, partitions), work, rows).await;
+        holds &= peak_mib < MAX_MIB;
+        lines.push(format!("| stream, `ordering: partition` | {partitions} | {rows} | 1 | {rate:.0}/s | | | {peak_mib} MiB |"));
+    }
     println!("\n{}", lines.join("\n"));
+    println!("pg_recvlogical: {:.0}/s", recvlogical_rate(&database, rows));
     assert!(
         holds || !is_full,
-        "each ratio must be at least {least:.2}, and the memory below {MAX_MIB} MiB"
+        "a stream must reach a ratio of 0.9 and a copy 0.8, with less than {MAX_MIB} MiB"
     );
 }
 
@@ -245,22 +323,11 @@ async fn a_source_is_about_as_fast_through_the_proxy() {
                 &format!("orders{pair}{side}"),
                 [broker.address, proxy.address][side],
             );
-            let mut source = prepare(&broker, &database, table, 1).await;
-            source["config"]["ordering"] = json!("row");
             let cpu = || [&broker.process, &proxy.process].map(Process::cpu_seconds);
-            // The first run copies the table, so that the second one streams.
-            for rows in [100, rows] {
-                insert(&database, table, rows);
-                let before = cpu();
-                rates[side] = run((&broker, address), &database, &source, table, rows)
-                    .await
-                    .rate;
-                seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
-            }
-            database
-                .wait_for("NOT bool_or(active) FROM pg_replication_slots")
-                .await;
-            database.sql(&format!("SELECT pg_drop_replication_slot('{table}')"));
+            let (before, work) = (cpu(), Work::Stream("row"));
+            let run = measure((&broker, address), &database, (table, 1), work, rows).await;
+            rates[side] = run.rate;
+            seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
         }
         let ([bare, proxied], [of_broker, of_proxy]) = (rates, seconds[1]);
         println!(
@@ -268,8 +335,7 @@ async fn a_source_is_about_as_fast_through_the_proxy() {
         );
         ratios.push(proxied / bare);
     }
-    ratios.sort_by(f64::total_cmp);
-    let (median, peak) = (ratios[pairs / 2], proxy.process.peak_kib());
+    let (median, peak) = (median(ratios), proxy.process.peak_kib());
     println!(
         "{rows} rows with `ordering: row`: ratio {median:.2} (median of {pairs}), peak RSS of the proxy {peak} KiB"
     );

@@ -49,11 +49,11 @@ impl Broker {
         Self::with_permits(MAX_TESTS).await
     }
 
-    /// Starts a broker whose syncs take time.
+    /// Starts a broker whose syncs take time. `/tmp` can be in memory, so its data is in `/var/tmp`.
     pub(crate) async fn start_on_disk() -> Self {
         Self {
             _permit: TESTS.acquire().await.unwrap(),
-            released: Released::start(TempDir::new().unwrap()).await,
+            released: Released::start(TempDir::new_in("/var/tmp").unwrap()).await,
         }
     }
 

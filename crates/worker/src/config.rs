@@ -11,6 +11,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::variables::substitute;
+
 const MIN_BACKOFF_MS: u64 = 10;
 
 #[derive(Deserialize)]
@@ -188,29 +190,6 @@ impl Config {
         }
         Ok(config)
     }
-}
-
-/// Replaces `${NAME}` and `${NAME:-default}`. Substituted values are not expanded again.
-fn substitute(mut text: &str) -> Result<String> {
-    let mut result = String::new();
-    while let Some((before, rest)) = text.split_once("${")
-        && let Some((placeholder, after)) = rest.split_once('}')
-    {
-        let (name, default) = placeholder
-            .split_once(":-")
-            .map_or((placeholder, None), |(name, default)| (name, Some(default)));
-        ensure!(
-            name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'),
-            "the file has a \"${{\" that starts no variable: write its $ as \\x24 in double quotes"
-        );
-        let variable = std::env::var(name).ok();
-        let value = variable.as_deref().or(default).with_context(|| {
-            format!("the variable {name} is not set: set it, or give it a default")
-        })?;
-        result.extend([before, value]);
-        text = after;
-    }
-    Ok(result + text)
 }
 
 /// Returns a connector's entry without its `enabled` key, or `None` if the connector is disabled.

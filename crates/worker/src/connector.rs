@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
@@ -69,6 +69,18 @@ pub(crate) trait Connector: Send + Sync {
         None
     }
 
+    /// The database, if `verify` can compare its tables.
+    fn followed_database(&self) -> Result<&dyn Database> {
+        let database = self
+            .database()
+            .context("only postgres-cdc and mysql-cdc have tables: verify such a source")?;
+        ensure!(
+            !self.is_finite(),
+            "a source with the snapshot mode initial_only does not follow its tables: verify another source"
+        );
+        Ok(database)
+    }
+
     /// Warnings about settings that are valid but probably do not do what the user expects.
     fn warnings(&self, _context: &Context) -> Vec<String> {
         Vec::new()
@@ -79,7 +91,7 @@ pub(crate) trait Connector: Send + Sync {
     }
 }
 
-pub(crate) async fn supervise(connector: Box<dyn Connector>, context: Context) {
+pub(crate) async fn supervise(connector: Arc<dyn Connector>, context: Context) {
     let monitor = async {
         loop {
             // `run` talks to the same server and reports why it is unavailable.

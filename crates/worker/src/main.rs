@@ -1,4 +1,4 @@
-//! Runs the sources and sinks of a configuration file. `docs/worker.md` is the manual.
+//! Runs the sources and sinks of a configuration file. `docs/reference/worker.md` is the manual.
 
 mod broker;
 mod column_type;
@@ -16,6 +16,7 @@ mod sink;
 mod source;
 mod status;
 mod tls;
+mod variables;
 mod verify;
 
 use std::os::unix::process::CommandExt;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, Subcommand};
 use futures::future::join_all;
+use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::{EnvFilter, filter_fn};
@@ -35,6 +37,7 @@ use crate::config::Config;
 use crate::connector::{Connector, Context};
 use crate::redact::Redactor;
 use crate::status::{Role, Status};
+use crate::verify::Schedule;
 
 /// Shorter than the ten seconds after which Kubernetes kills a worker.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -76,7 +79,12 @@ enum Command {
     Verify(verify::Options),
 }
 
-type Configured = (Context, Result<Box<dyn Connector>>);
+struct Created {
+    connector: Arc<dyn Connector>,
+    schedule: Option<Schedule>,
+}
+
+type Configured = (Context, Result<Created>);
 
 // A fixed number of threads, so that memory does not grow with the size of the node.
 #[tokio::main(worker_threads = 2)]
@@ -140,10 +148,7 @@ async fn execute(arguments: Arguments) -> Result<i32> {
                 continue;
             };
             let status = Arc::new(Status::new(role, name, Redactor::new(&entry)));
-            let connector = match role {
-                Role::Source => source::create(&entry),
-                Role::Sink => sink::create(&entry),
-            };
+            let connector = create(role, entry);
             connectors.push((
                 Context {
                     config: config.clone(),
@@ -158,14 +163,14 @@ async fn execute(arguments: Arguments) -> Result<i32> {
         Some(Command::StartOver { source }) => start_over(connectors, source).await?,
         Some(Command::Copy { source, table }) => {
             let (context, connector) = find_source(connectors, source)?;
-            connector?.request_copy(&context, table).await?;
+            connector.request_copy(&context, table).await?;
             println!(
                 "{source} will copy {table} again. Its status shows the progress, or an error."
             );
         }
         Some(Command::Verify(options)) => {
             let (context, connector) = find_source(connectors, &options.source)?;
-            return verify::run(&context, &*connector?, options).await;
+            return verify::run(&context, &*connector, options).await;
         }
         Some(Command::Validate) => ensure!(
             report_invalid(&connectors) == 0,
@@ -179,12 +184,28 @@ async fn execute(arguments: Arguments) -> Result<i32> {
     Ok(0)
 }
 
+fn create(role: Role, mut entry: Value) -> Result<Created> {
+    let (connector, verify) = match role {
+        Role::Source => {
+            let config = entry.get_mut("config").and_then(Value::as_object_mut);
+            let verify = config.and_then(|config| config.remove("verify"));
+            (source::create(&entry)?, verify)
+        }
+        Role::Sink => (sink::create(&entry)?, None),
+    };
+    let schedule = verify.map(|settings| Schedule::new(&settings, &*connector));
+    Ok(Created {
+        connector: connector.into(),
+        schedule: schedule.transpose()?,
+    })
+}
+
 /// Reports invalid and suspicious settings. Returns the number of invalid connectors.
 fn report_invalid(connectors: &[Configured]) -> usize {
     let mut count = 0;
     for (context, connector) in connectors {
         match connector {
-            Ok(connector) => {
+            Ok(Created { connector, .. }) => {
                 for warning in connector.warnings(context) {
                     context.status.warn(&warning);
                 }
@@ -198,16 +219,17 @@ fn report_invalid(connectors: &[Configured]) -> usize {
     count
 }
 
-fn find_source(connectors: Vec<Configured>, name: &str) -> Result<Configured> {
-    connectors
+fn find_source(connectors: Vec<Configured>, name: &str) -> Result<(Context, Arc<dyn Connector>)> {
+    let (context, created) = connectors
         .into_iter()
         .find(|(context, _)| context.status.role == Role::Source && context.status.name == name)
-        .with_context(|| format!("this worker has no source {name}: check the name and the pod"))
+        .with_context(|| format!("this worker has no source {name}: check the name and the pod"))?;
+    Ok((context, created?.connector))
 }
 
 async fn start_over(connectors: Vec<Configured>, name: &str) -> Result<()> {
     let (context, connector) = find_source(connectors, name)?;
-    connector?.allow_start_over(&context).await?;
+    connector.allow_start_over(&context).await?;
     println!("If {name} has stopped at missing changes, it starts over at its next retry.");
     Ok(())
 }
@@ -224,7 +246,16 @@ async fn run(config: &Config, connectors: Vec<Configured>, stop: &CancellationTo
 
     let (mut finite, mut endless) = (Vec::new(), Vec::new());
     for (context, connector) in connectors {
-        let Ok(connector) = connector else { continue };
+        let Ok(Created {
+            connector,
+            schedule,
+        }) = connector
+        else {
+            continue;
+        };
+        if let Some(schedule) = schedule {
+            schedule.start(connector.clone(), context.clone());
+        }
         let tasks = if connector.is_finite() {
             &mut finite
         } else {

@@ -10,11 +10,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
-use crate::status::{Role, State, Status};
+use crate::status::{Role, State, Status, Verdict};
 
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 type Labels = Vec<(&'static str, String)>;
+type Gauges = Family<Labels, Gauge<u64, AtomicU64>>;
 
 pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<String> {
     let mut registry = Registry::with_prefix("rivven_connect");
@@ -31,6 +32,7 @@ pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<Strin
         );
     }
     register_copies(registry.sub_registry_with_prefix("source"), statuses);
+    register_comparisons(registry.sub_registry_with_prefix("source_verify"), statuses);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
@@ -43,8 +45,7 @@ fn labels(status: &Status) -> Labels {
 
 /// The metrics have no table label, because a database may have thousands. `/health` lists the tables.
 fn register_copies(registry: &mut Registry, statuses: &[Arc<Status>]) {
-    let [left, rows, estimated, waiting, stale]: [Family<Labels, Gauge<u64, AtomicU64>>; 5] =
-        Default::default();
+    let [left, rows, estimated, waiting]: [Gauges; 4] = Default::default();
     for status in statuses.iter().filter(|status| status.role == Role::Source) {
         let (report, labels) = (status.report(), labels(status));
         let copy = report.copy.as_ref();
@@ -53,7 +54,6 @@ fn register_copies(registry: &mut Registry, statuses: &[Arc<Status>]) {
             (&rows, copy.map(|copy| copy.rows)),
             (&estimated, copy.and_then(|copy| copy.estimated_rows)),
             (&waiting, copy.map(|copy| copy.waiting_for.is_some().into())),
-            (&stale, Some(report.stale_tables.len() as u64)),
         ] {
             if let Some(value) = value {
                 family.get_or_create(&labels).set(value);
@@ -69,15 +69,50 @@ fn register_copies(registry: &mut Registry, statuses: &[Arc<Status>]) {
             estimated,
         ),
         ("copy_waiting", "Whether the copy waits", waiting),
-        ("stale_tables", "Tables that differ from their topic", stale),
     ] {
         registry.register(name, help, family);
     }
 }
 
+fn register_comparisons(registry: &mut Registry, statuses: &[Arc<Status>]) {
+    let [verdicts, age, interval]: [Gauges; 3] = Default::default();
+    let differences = Family::<Labels, Counter>::default();
+    for status in statuses {
+        let (report, labels) = (status.report(), labels(status));
+        let Some(comparisons) = report.comparisons else {
+            continue;
+        };
+        age.get_or_create(&labels)
+            .set(comparisons.last_end.elapsed().as_secs());
+        interval
+            .get_or_create(&labels)
+            .set(comparisons.interval.as_secs());
+        differences
+            .get_or_create(&labels)
+            .inc_by(comparisons.differences);
+        let current = report.verify.map(|it| it.verdict);
+        for (name, verdict) in [
+            ("pending", None),
+            ("equal", Some(Verdict::Equal)),
+            ("unknown", Some(Verdict::Unknown)),
+            ("differs", Some(Verdict::Differs)),
+        ] {
+            let mut labels = labels.clone();
+            labels.push(("verdict", name.to_owned()));
+            verdicts
+                .get_or_create(&labels)
+                .set((verdict == current).into());
+        }
+    }
+    registry.register("verdict", "1 for the last comparison's result", verdicts);
+    registry.register("differences", "Tables found to differ", differences);
+    registry.register("age_seconds", "Time since the last comparison", age);
+    registry.register("interval_seconds", "Pause between comparisons", interval);
+}
+
 fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
     let [events, errors, dead_letters, requests]: [Family<Labels, Counter>; 4] = Default::default();
-    let [running, states, backlog, replay, delay]: [Family<Labels, Gauge<u64, AtomicU64>>; 5] =
+    let [running, states, backlog, replay, delay, stale, warnings]: [Gauges; 7] =
         Default::default();
     for status in statuses.iter().filter(|status| status.role == role) {
         let report = status.report();
@@ -106,6 +141,14 @@ fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
             labels.push(("outcome", (*outcome).to_owned()));
             requests.get_or_create(&labels).inc_by(*count);
         }
+        stale
+            .get_or_create(&labels)
+            .set(report.stale_tables.len() as u64);
+        for warning in &report.warnings {
+            let mut labels = labels.clone();
+            labels.push(("reason", warning.reason.to_owned()));
+            warnings.get_or_create(&labels).set(1);
+        }
         for state in State::ALL {
             let mut labels = labels.clone();
             labels.push(("state", <&str>::from(state).to_owned()));
@@ -118,6 +161,8 @@ fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
     registry.register("errors", "Errors", errors);
     registry.register("running", "Whether the connector is running", running);
     registry.register("state", "1 for the current state", states);
+    registry.register("stale_tables", "Tables whose rows may be wrong", stale);
+    registry.register("warning", "1 for each current warning", warnings);
     if role == Role::Source {
         registry.register("requests", "Requests to a webhook source", requests);
         registry.register(

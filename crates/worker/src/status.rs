@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
@@ -77,6 +78,31 @@ pub(crate) struct StaleTable {
     pub(crate) cause: String,
 }
 
+/// What the comparison of a table with its topic has shown. Among several tables, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Verdict {
+    Equal,
+    Unknown,
+    Differs,
+}
+
+/// The result of the last scheduled comparison. It has no count or time, so it rarely changes.
+#[derive(Clone, Serialize)]
+pub(crate) struct Verified {
+    pub(crate) verdict: Verdict,
+    pub(crate) message: String,
+}
+
+/// The metrics of scheduled comparisons.
+#[derive(Clone)]
+pub(crate) struct Comparisons {
+    pub(crate) interval: Duration,
+    /// Before the first comparison, the start of the worker.
+    pub(crate) last_end: Instant,
+    pub(crate) differences: u64,
+}
+
 /// A problem that lasts while the connector keeps running.
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Warning {
@@ -111,6 +137,10 @@ pub(crate) struct Report {
     pub(crate) copy: Option<CopyProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stale_tables: Vec<StaleTable>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) verify: Option<Verified>,
+    #[serde(skip)]
+    pub(crate) comparisons: Option<Comparisons>,
     /// Sorted by reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<Warning>,

@@ -94,6 +94,12 @@ impl History {
         }
     }
 
+    /// Whether a record since the last `truncate` lacks a column.
+    pub(crate) fn has_partial_rows(&self) -> bool {
+        let mut columns = self.columns.iter();
+        columns.any(|column| self.counts(column.last_absent.as_ref()))
+    }
+
     /// The columns whose value can come from an older record than the rest of its row, such as a
     /// large value that an update left alone. A column that was only added is not among them.
     pub(crate) fn carried_columns(&self) -> Vec<usize> {

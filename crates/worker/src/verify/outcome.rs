@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use crate::status::Verdict;
+
 /// The most rows of each kind that are named.
 pub(crate) const NAMED: usize = 10;
 
@@ -10,14 +12,6 @@ pub(crate) enum Difference {
     Missing,
     Extra,
     Different,
-}
-
-/// In the order in which they decide the exit code.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Verdict {
-    Equal,
-    Unknown,
-    Differs,
 }
 
 #[derive(Default)]
@@ -38,6 +32,8 @@ pub(crate) struct Outcome {
     pub(crate) interruption: Option<String>,
     /// A partition of which retention has removed records that the table may need.
     pub(crate) expired: Option<String>,
+    pub(crate) is_keyed: bool,
+    pub(crate) has_partial_rows: bool,
     pub(crate) unusable: Option<Unusable>,
     pub(crate) is_ambiguous: bool,
 }
@@ -56,6 +52,8 @@ impl Outcome {
         let [missing, extra, different] = self.differences.each_ref().map(|rows| rows.count);
         let counts = format!("{missing} missing, {extra} extra, {different} different");
         let differs = missing + extra + different > 0;
+        // Retention removes the newest record of a key last, so it explains only what that record lacks.
+        let is_certain = self.is_keyed && (extra > 0 || (!self.has_partial_rows && different > 0));
         match (&self.interruption, self.unusable, &self.expired) {
             (Some(why), ..) => unknown(format!("{why}. Run verify again when no DDL runs")),
             (_, Some(Unusable::NoOldRows), _) => unknown(format!(
@@ -64,7 +62,7 @@ impl Outcome {
             (_, Some(Unusable::OtherKey), _) => {
                 unknown(format!("some records lack its present key: run `{copy}`"))
             }
-            (_, _, Some(partition)) if differs => unknown(format!(
+            (_, _, Some(partition)) if differs && !is_certain => unknown(format!(
                 "retention has removed records of {partition}. With the rest, rows are {counts}. To put all rows into the topic again, run `{copy}`"
             )),
             _ if differs || self.is_ambiguous => {

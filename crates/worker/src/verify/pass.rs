@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -14,11 +15,14 @@ use super::outcome::{Difference, NAMED, Outcome, Unusable};
 use super::record::{Key, Subject, keys_of, table_of};
 use super::replay::Replay;
 use super::running::RunningSource;
+use super::silence::unless_silent;
 use super::topics::Topics;
 use crate::connector::Context;
 use crate::database::{Database, Snapshot};
 use crate::redact::Redactor;
 
+pub(super) const MEMORY_KIB: u32 = 32 << 10;
+pub(super) const MIN_MEMORY_KIB: u32 = 16;
 /// A row differs if this many reads show it.
 const PROOFS: u8 = 2;
 const MAX_READS: usize = 6;
@@ -32,6 +36,8 @@ pub(crate) struct Comparison<'a> {
     pub(crate) source: RunningSource<'a>,
     pub(crate) redactor: &'a Redactor,
     pub(crate) memory: usize,
+    /// Whether tables and topics are read in short pieces, with pauses between them.
+    pub(crate) is_paced: bool,
 }
 
 struct Pass<'a> {
@@ -56,7 +62,7 @@ impl Comparison<'_> {
                 subjects,
                 outcomes: &mut outcomes,
                 replay: Replay::new(subjects, carried, start, self.memory),
-                topics: Topics::new(self.context, topics(rest)),
+                topics: Topics::new(self.context, topics(rest), self.is_paced),
                 labels: HashMap::new(),
             };
             pass.follow().await?;
@@ -126,9 +132,9 @@ impl Pass<'_> {
         let (subject, replay) = (&self.subjects[number], &mut self.replay);
         replay.rows.forget_found(&keys_of(number));
         // Rows that the topic lacks, and others.
-        let (mut rows, mut labelled) = (0, [0; 2]);
+        let (rows, mut labelled) = (AtomicU64::new(0), [0; 2]);
         let mut visit = |values: &[Option<&str>]| {
-            rows += 1;
+            rows.fetch_add(1, Relaxed);
             if let Some(key) = replay.find(number, values)?
                 && replay.rows.is_closed
             {
@@ -141,12 +147,17 @@ impl Pass<'_> {
             Ok(())
         };
         let (comparison, outcome) = (self.comparison, &mut self.outcomes[number]);
-        let read = comparison.database.scan(&subject.table, &mut visit).await;
+        let read = if comparison.is_paced {
+            comparison.database.scan_paced(&subject.table, &mut visit)
+        } else {
+            comparison.database.scan(&subject.table, &mut visit)
+        };
+        let read = unless_silent(read, || rows.load(Relaxed)).await;
         let snapshot = read.unwrap_or_else(|error| {
             outcome.interruption = Some(comparison.redactor.message(&error));
             None
         });
-        outcome.rows = rows;
+        outcome.rows = rows.into_inner();
         if !subject.is_keyless {
             replay.rows.compare(keys_of(number), snapshot.as_ref());
         }
@@ -206,6 +217,8 @@ impl Pass<'_> {
     fn note_history(&mut self, number: usize) {
         let (subject, outcome) = (&self.subjects[number], &mut self.outcomes[number]);
         let history = &self.replay.histories[number];
+        outcome.is_keyed = !subject.is_keyless;
+        outcome.has_partial_rows |= history.has_partial_rows();
         outcome.is_ambiguous |= history.counts(history.ambiguous.as_ref());
         if history.counts(history.unusable.as_ref()) {
             outcome.unusable = Some(if subject.is_keyless {
@@ -227,7 +240,11 @@ impl Pass<'_> {
     async fn find_labels(&mut self, mut keys: BTreeSet<Key>) -> Result<()> {
         keys.retain(|key| !self.labels.contains_key(key));
         let topic = |key: &Key| self.subjects[table_of(*key)].table.topic.clone();
-        let mut topics = Topics::new(self.comparison.context, keys.iter().map(topic).collect());
+        let mut topics = Topics::new(
+            self.comparison.context,
+            keys.iter().map(topic).collect(),
+            self.comparison.is_paced,
+        );
         let visit = |partition: &_, message: &_| {
             if let Some((number, record)) = self.replay.parse(partition, message)
                 && let subject = &self.subjects[number]

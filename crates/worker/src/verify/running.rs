@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 
+use super::silence::unless_silent;
 use crate::connector::Context;
 use crate::database::Database;
+use crate::status::Status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,11 +44,15 @@ pub(crate) struct Stale {
     pub(crate) cause: String,
 }
 
+enum Worker<'a> {
+    ThisProcess(&'a Status),
+    At(SocketAddr, reqwest::Client),
+}
+
 pub(crate) struct RunningSource<'a> {
     name: &'a str,
     database: &'a dyn Database,
-    client: reqwest::Client,
-    address: SocketAddr,
+    worker: Worker<'a>,
     timeout: Duration,
 }
 
@@ -67,15 +73,30 @@ impl<'a> RunningSource<'a> {
         Ok(Self {
             name: &context.status.name,
             database,
-            client: client.timeout(REQUEST_TIMEOUT).build()?,
-            address: SocketAddr::new(host, health.port.unwrap_or(8080)),
+            worker: Worker::At(
+                SocketAddr::new(host, health.port.unwrap_or(8080)),
+                client.timeout(REQUEST_TIMEOUT).build()?,
+            ),
             timeout,
         })
     }
 
+    pub(crate) fn in_this_process(
+        status: &'a Status,
+        database: &'a dyn Database,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            name: &status.name,
+            database,
+            worker: Worker::ThisProcess(status),
+            timeout,
+        }
+    }
+
     /// Waits until the topics have every commit that a query has seen so far, and no copy is pending.
     pub(crate) async fn catch_up(&self) -> Result<Report> {
-        let is_reached = self.database.log_end().await?;
+        let is_reached = unless_silent(self.database.log_end(), || 0).await?;
         let (started, mut is_logged) = (Instant::now(), false);
         loop {
             let obstacle = match self.report().await {
@@ -98,9 +119,14 @@ impl<'a> RunningSource<'a> {
     }
 
     async fn report(&self) -> Result<Report> {
-        let (name, address) = (self.name, self.address);
+        let (name, address, client) = match &self.worker {
+            Worker::At(address, client) => (self.name, address, client),
+            Worker::ThisProcess(status) => {
+                return Ok(Report::deserialize(serde_json::to_value(status.report())?)?);
+            }
+        };
         let request = async {
-            let response = self.client.get(format!("http://{address}/health")).send();
+            let response = client.get(format!("http://{address}/health")).send();
             let health: Health = serde_json::from_slice(&response.await?.bytes().await?)?;
             anyhow::Ok(health.sources.into_iter().find(|it| it.name == name))
         };

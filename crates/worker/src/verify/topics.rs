@@ -1,6 +1,7 @@
 //! Reads topics up to their present end, and later from there on.
 
 use std::collections::{BTreeSet, HashMap};
+use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use rivven_broker_client::Reader;
@@ -14,16 +15,18 @@ const PAGE: usize = 1000;
 pub(crate) struct Topics {
     broker: Broker,
     names: BTreeSet<String>,
+    is_paced: bool,
     next: HashMap<Partition, u64>,
     /// The partitions whose records before an offset were deleted before they were read.
     pub(crate) deleted: HashMap<Partition, u64>,
 }
 
 impl Topics {
-    pub(crate) fn new(context: &Context, names: BTreeSet<String>) -> Self {
+    pub(crate) fn new(context: &Context, names: BTreeSet<String>, is_paced: bool) -> Self {
         Self {
             broker: Broker::new(context),
             names,
+            is_paced,
             next: HashMap::new(),
             deleted: HashMap::new(),
         }
@@ -57,8 +60,12 @@ impl Topics {
         let offsets = next.max(bounds.start)..bounds.end;
         let mut reader = Reader::new(partition.clone(), offsets, None);
         while !reader.rest.is_empty() {
+            let started = Instant::now();
             for message in reader.next(&mut self.broker, PAGE).await? {
                 visit(&partition, &message)?;
+            }
+            if self.is_paced {
+                tokio::time::sleep(started.elapsed()).await;
             }
         }
         if let Some(offset) = reader.too_large.first() {

@@ -24,6 +24,7 @@ mod publishing;
 mod restored;
 mod retries;
 mod rights;
+mod schedule;
 mod sink_input;
 mod sinks;
 mod source_benchmark;

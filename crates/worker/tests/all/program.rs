@@ -72,12 +72,17 @@ async fn an_invalid_connector_does_not_stop_the_others() {
     assert_eq!(broker.committed("g", "t", 0).await, Some(printed as u64));
 }
 
+const ODD: &str = r#"a\t\q"'#${X}"#;
+
 fn validate(text: &str) -> (bool, String) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_rivven-worker"))
         .env_clear()
         .envs(["PG_PASSWORD", "S3_ID", "S3_KEY"].map(|name| (name, "private")))
+        .env("ODD", ODD)
+        .env("SINK_KEY_a_KEY_b", r#"a\"\x24"#)
+        .env("LIST", "[a, b]")
         .args(["validate", "-c"])
         .arg(file.path())
         .output()
@@ -90,7 +95,7 @@ fn validate(text: &str) -> (bool, String) {
 
 #[test]
 fn configuration_errors_are_reported_without_secrets() {
-    let manual = include_str!("../../../../docs/worker.md");
+    let manual = include_str!("../../../../docs/reference/worker.md");
     let example = manual
         .split("```")
         .find_map(|block| block.strip_prefix("yaml"))
@@ -103,6 +108,11 @@ fn configuration_errors_are_reported_without_secrets() {
         ("PG_PASSWORD}", "PG_PASSWORD}\\q", "not valid YAML"),
         ("password:", "port:", "invalid setting port"),
         ("column_masks", "masks", "unknown field `masks`"),
+        (
+            "user:",
+            "verify: { interval_secs: 0 }\n      user:",
+            "verify: invalid setting interval_secs",
+        ),
         ("parquet", "avro", "`jsonl` or `parquet`"),
         ("connector: s3", "connector: kafka", "there is no sink"),
         ("topic: cdc.events", "topic: cdc..events", "two dots"),
@@ -119,6 +129,25 @@ fn configuration_errors_are_reported_without_secrets() {
             !valid && log.contains(error) && !log.contains("private"),
             "{wrong}: {log}"
         );
+    }
+}
+
+/// The error for an unknown connector shows how its name was read.
+#[test]
+fn variables_are_literal_in_quotes_and_ignored_in_comments() {
+    for (written, read) in [
+        (r#""${ODD}""#, ODD),
+        ("'${ODD}'", ODD),
+        (r#""${SINK_KEY_a_KEY_b}""#, "a\"$"),
+        (r#""é # ${S3_ID}1${S3_ID}""#, "é # private1private"),
+        (r#""${UNSET:-a\tb}""#, "a\tb"),
+        ("it's#${S3_ID}", "it's#private"),
+    ] {
+        let (_, log) = validate(&format!(
+            "# \"${{UNSET}}\" and ${{ alone\nbroker: {{ bootstrap_servers: ${{LIST}} }}\n\
+            sources: {{ in: {{ topic: t, connector: {written} }} }} # ${{UNSET}}"
+        ));
+        assert!(log.contains(&format!("no source {read:?}:")), "{log}");
     }
 }
 

@@ -29,7 +29,7 @@ async fn expect(worker: &Worker, arguments: &[&str], code: i32, parts: &[&str]) 
 }
 
 /// Publishes changes that the database never made, right after the last one that it made.
-async fn forge(broker: &Broker, changes: &[(&str, &str, Value)]) {
+pub(crate) async fn forge(broker: &Broker, changes: &[(&str, &str, Value)]) {
     let events = broker.events(TOPIC, 1).await;
     let place = |event: &Value| {
         let position = event["metadata"]["position"].as_str()?.to_owned();
@@ -238,6 +238,12 @@ async fn expired_records_are_reported(broker: &Broker, worker: &Worker) {
     };
     broker.request(delete).await;
     let text = expect(worker, &["orders"], 2, &["retention has removed"]).await;
+    // Retention can explain a different row whose record lacks columns, but no extra row.
+    let partial = json!({ "id": "1", "total": "-5" });
+    forge(broker, &[("insert", "public.orders", partial)]).await;
+    expect(worker, &["orders"], 2, &["1 different"]).await;
+    forge(broker, &[("insert", "public.orders", json!({ "id": "0" }))]).await;
+    expect(worker, &["orders"], 1, &["extra: id=\"0\""]).await;
     repair(worker, &text, "public.orders").await;
     // The new copy needs no older record, so a difference counts again.
     forge(broker, &[("delete", "public.orders", json!({ "id": "1" }))]).await;

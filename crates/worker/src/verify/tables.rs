@@ -1,0 +1,67 @@
+//! Compares the named tables, and begins again with those that were interrupted.
+
+use anyhow::{Result, ensure};
+
+use super::pass::Comparison;
+use super::record::Subject;
+use super::silence::unless_silent;
+use crate::database::Table;
+use crate::source::command;
+use crate::status::Verdict;
+
+/// How often the comparison of a table begins, if DDL or a `truncate` interrupts it.
+const ATTEMPTS: usize = 3;
+
+/// Calls `found` with the name, the verdict and the description of each table. No names mean all tables.
+pub(super) async fn compare(
+    comparison: &Comparison<'_>,
+    mut names: Vec<String>,
+    mut found: impl FnMut(&str, Verdict, &str),
+) -> Result<()> {
+    for attempts_left in (0..ATTEMPTS).rev() {
+        let tables = unless_silent(comparison.database.tables(), || 0).await?;
+        let tables = select(tables, &names)?;
+        let subjects: Vec<_> = (0..)
+            .zip(tables)
+            .map(|it| Subject::new(it.0, it.1))
+            .collect();
+        // A topic that lags can equal a table by chance, and go wrong with its next record.
+        let report = comparison.source.catch_up().await?;
+        names.clear();
+        for (subject, outcome) in subjects.iter().zip(comparison.run(&subjects).await?) {
+            let name = &subject.table.name;
+            if let Some(why) = outcome.interruption.as_ref().filter(|_| attempts_left > 0) {
+                tracing::info!("the comparison of {name} begins again, because {why}");
+                names.push(name.clone());
+                continue;
+            }
+            let stale = report.stale_tables.iter().find(|it| it.table == *name);
+            let cause = stale.map(|stale| stale.cause.as_str());
+            let (verdict, text) = outcome.describe(&command::copy(comparison.context, name), cause);
+            found(name, verdict, &text);
+        }
+        if names.is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn select(mut tables: Vec<Table>, names: &[String]) -> Result<Vec<Table>> {
+    let is_named = |table: &Table, name: &String| {
+        let schema = table.name.strip_suffix(name);
+        schema.is_some_and(|schema| schema.is_empty() || schema.ends_with('.'))
+    };
+    for name in names {
+        ensure!(
+            tables.iter().any(|table| is_named(table, name)),
+            "the source captures no table {name}: check the name, or name no table to compare all"
+        );
+    }
+    tables.retain(|table| names.is_empty() || names.iter().any(|name| is_named(table, name)));
+    ensure!(
+        !tables.is_empty(),
+        "the source captures no table: check its settings"
+    );
+    Ok(tables)
+}

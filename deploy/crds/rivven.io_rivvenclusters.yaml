@@ -2142,7 +2142,7 @@ spec:
                   clientCaSecretName:
                     description: >-
                       Secret with the `ca.crt` that verifies client certificates. If set, clients
-                      must present one.
+                      must present one. Refused in a RivvenConnect.
                     maxLength: 253
                     minLength: 1
                     nullable: true

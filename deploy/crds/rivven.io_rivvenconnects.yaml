@@ -1953,7 +1953,7 @@ spec:
                   clientCaSecretName:
                     description: >-
                       Secret with the `ca.crt` that verifies client certificates. If set, clients
-                      must present one.
+                      must present one. Refused in a RivvenConnect.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -2297,7 +2297,7 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: Why it is not running.
+                      description: "Why it is not running. While it runs: its warnings, and the result of its scheduled comparison."
                       nullable: true
                       type: string
                     name:
@@ -2340,8 +2340,8 @@ spec:
                       type: integer
                     staleTables:
                       description: >-
-                        Up to 20 tables that differ from their topic, and that the source does not copy
-                        by itself.
+                        Up to 20 tables that differ from their topic, and that are not copied without a
+                        request.
                       items:
                         description: A table that differs from its topic.
                         properties:

@@ -660,6 +660,56 @@ tests:
     alert_rule_test:
       - alertname: RivvenTablesStale
         eval_time: 2h
+  - name: RivvenComparisonDiffers fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_connect_source_verify_differences_total{namespace="a",source="x"}'
+        values: 0+1x150
+    alert_rule_test:
+      - alertname: RivvenComparisonDiffers
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              namespace: 'a'
+              severity: 'warning'
+              source: 'x'
+            exp_annotations:
+              summary: 'The scheduled comparison of source x in a has found a difference'
+              description: 'A copy may have repaired it already, but readers had wrong rows. The worker''s log names the table.'
+              runbook_url: 'docs/on-call.md#a-table-differs-from-its-topic'
+  - name: RivvenComparisonDiffers is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_connect_source_verify_differences_total{namespace="a",source="x"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenComparisonDiffers
+        eval_time: 2h
+  - name: RivvenConnectorWarning fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="a",name="x",type="ConnectorsHealthy",status="False",reason="ConnectorWarning"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenConnectorWarning
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'A connector of RivvenConnect a/x reports a warning'
+              description: 'It runs, but records may not flow. The condition ConnectorsHealthy says why, and what to do.'
+              runbook_url: 'docs/on-call.md#a-connector-reports-a-warning'
+  - name: RivvenConnectorWarning is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="a",name="x",type="TablesInSync",status="False",reason="TablesStale"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenConnectorWarning
+        eval_time: 2h
   - name: RivvenRetentionWaits fires
     interval: 1m
     input_series:

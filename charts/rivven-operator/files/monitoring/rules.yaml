@@ -227,6 +227,24 @@ groups:
           summary: 'A table of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} differs from its topic'
           description: 'The condition TablesInSync names the table, the cause and the command that copies it again.'
           runbook_url: 'docs/on-call.md#a-table-differs-from-its-topic'
+      - alert: RivvenComparisonDiffers
+        expr: 'max by (namespace, source) (increase(rivven_connect_source_verify_differences_total[1h])) > 0'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The scheduled comparison of source {{ $labels.source }} in {{ $labels.namespace }} has found a difference'
+          description: 'A copy may have repaired it already, but readers had wrong rows. The worker''s log names the table.'
+          runbook_url: 'docs/on-call.md#a-table-differs-from-its-topic'
+      - alert: RivvenConnectorWarning
+        expr: 'max by (namespace, name) (rivven_operator_condition{type="ConnectorsHealthy"}) == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} reports a warning'
+          description: 'It runs, but records may not flow. The condition ConnectorsHealthy says why, and what to do.'
+          runbook_url: 'docs/on-call.md#a-connector-reports-a-warning'
       - alert: RivvenRetentionWaits
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",reason="WaitingForBackup"}) == 1'
         for: 15m

@@ -2,6 +2,7 @@
 
 mod copies;
 mod ddl;
+mod failover;
 mod rows;
 mod servers;
 

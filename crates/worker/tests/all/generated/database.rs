@@ -1,10 +1,12 @@
 //! Runs statements on either kind of database, and reads a table in the notation of records.
 
+use std::net::SocketAddr;
+
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use super::table::{Engine, Table};
-use crate::support::mysql::{Flavor, Mysql};
+use crate::support::mysql::{Flavor, Mysql, replicate, replicated};
 use crate::support::postgres::Postgres;
 
 pub(crate) type Row = Vec<Option<String>>;
@@ -20,6 +22,43 @@ impl Database {
             Engine::Postgres => Self::Postgres(Postgres::start("").await),
             Engine::Mysql => Self::Mysql(Mysql::start(Flavor::Mysql, &[]).await),
             Engine::Mariadb => Self::Mysql(Mysql::start(Flavor::Mariadb, &[]).await),
+        }
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        match self {
+            Self::Postgres(server) => server.address,
+            Self::Mysql(server) => server.address,
+        }
+    }
+
+    /// Returns a promoted standby with all changes so far. With `goes_on`, this server takes more.
+    pub(crate) async fn fork(&mut self, goes_on: bool) -> Self {
+        match self {
+            Self::Postgres(old) => {
+                let new = old.fork().await;
+                if goes_on {
+                    old.restart().await;
+                }
+                Self::Postgres(new)
+            }
+            Self::Mysql(old) => {
+                let id = old
+                    .rows("SELECT @@server_id + 1")
+                    .await
+                    .remove(0)
+                    .remove(0)
+                    .unwrap();
+                let new = Mysql::start(
+                    old.flavor,
+                    &[&format!("--server-id={id}"), "--log-slave-updates"],
+                )
+                .await;
+                replicate(old, &new).await;
+                replicated(old, &new).await;
+                new.sql("STOP REPLICA").await;
+                Self::Mysql(new)
+            }
         }
     }
 

@@ -1,10 +1,13 @@
-//! Random tables, statements, DDL, copies and kills. After each round, every table must equal its
-//! replayed topic, or the source must report why it does not.
+//! Random tables, statements, DDL, copies, kills and failovers. After each round, every table must equal
+//! its replayed topic and the lake, or the source must report why it does not.
 //!
 //! `PROPTEST_RNG_SEED` repeats the statements and kills of a run, but not their timing.
 
 mod database;
 mod ddl;
+mod grammar;
+mod lake;
+mod marks;
 mod replay;
 mod table;
 
@@ -17,6 +20,8 @@ pub(crate) use self::database::Database;
 pub(crate) use self::table::Engine;
 use self::table::{Table, pick};
 use crate::support::broker::Broker;
+use crate::support::lake::{Lake, Readers};
+use crate::support::relay::Service;
 use crate::support::worker::Worker;
 
 const TOPIC: &str = "cdc.events";
@@ -53,9 +58,15 @@ async fn campaign(engine: Engine) {
     for seed in seeds {
         println!("{engine:?}, PROPTEST_RNG_SEED={seed}");
         let mut run = Run::start(engine, seed).await;
+        // Loads the views.
+        run.check().await;
         for round in 0..if is_long { 12 } else { 2 } {
             println!("round {round}");
             run.round().await;
+            // Replicas read the whole log, so later rounds have fewer failovers.
+            if round % 6 < 2 {
+                run.fail_over(round % 2 == 1).await;
+            }
         }
         run.check().await;
     }
@@ -67,6 +78,11 @@ struct Run {
     worker: Worker,
     broker: Broker,
     database: Database,
+    service: Service,
+    readers: Readers,
+    lake: Lake,
+    /// The forms of `ALTER TABLE` that are drawn next.
+    forms: Vec<&'static str>,
 }
 
 impl Run {
@@ -87,11 +103,30 @@ impl Run {
             rules.push(rule);
             tables.push(table);
         }
+        if engine == Engine::Postgres {
+            database
+                .execute(&[grammar::POSTGRES_SETUP.to_owned()])
+                .await;
+            // Only such a publication lets a whole table become unlogged.
+            if seed.is_multiple_of(2) {
+                let all = "CREATE PUBLICATION rivven_pub FOR ALL TABLES WITH (publish_via_partition_root)";
+                database.execute(&[all.to_owned()]).await;
+            }
+        }
         let mut source = database.source(&rules.into());
+        source["config"]["include_types"] = json!(true);
+        let service = Service::start(database.address(), &mut source["config"]).await;
         source["topic_config"] = json!({ "partitions": rng.u8(1..4) });
         source["config"]["ordering"] = json!(pick(&mut rng, &["partition", "row"]));
+        let lake = Lake::start().await;
+        let config =
+            json!({ "sources": { "in": source }, "sinks": { "out": lake.merging_sink(TOPIC) } });
         Self {
-            worker: Worker::source(&broker, &source),
+            worker: Worker::start(&broker, config),
+            readers: lake.readers(),
+            lake,
+            service,
+            forms: Vec::new(),
             rng,
             tables,
             broker,
@@ -139,8 +174,43 @@ impl Run {
             let writes = self.transactions(6);
             self.write(&writes).await;
         }
+        // At rest, so that no other reason for a copy hides a change that the source has missed.
+        self.check().await;
+        for index in 0..TABLES {
+            self.alter(index).await;
+        }
         self.check().await;
         self.verify_while_writing().await;
+    }
+
+    async fn alter(&mut self, index: usize) {
+        let table = &mut self.tables[index];
+        if self.forms.is_empty() {
+            self.forms = grammar::shuffled(&mut self.rng, table.engine);
+        }
+        let statements = grammar::statements(&mut self.rng, self.forms.pop().unwrap(), table);
+        log(&statements);
+        for error in self.database.run(&statements).await {
+            println!("refused: {error}");
+        }
+    }
+
+    async fn fail_over(&mut self, has_loss: bool) {
+        println!("fail over; with a loss: {has_loss}");
+        let new = self.database.fork(has_loss).await;
+        if has_loss {
+            let lost = self.tables[0].insert(&mut self.rng, 40);
+            self.database.execute(&[lost]).await;
+            // Waits until the source has published them.
+            self.worker.exec(&["verify", "in", &self.stream(0)]).await;
+        }
+        self.service.move_to(new.address());
+        self.database = new;
+        let writes = self.transactions(6);
+        self.write(&writes).await;
+        if has_loss {
+            println!("{}", self.worker.start_over("in").await);
+        }
     }
 
     async fn write(&self, statements: &[String]) {
@@ -178,12 +248,22 @@ impl Run {
         }
     }
 
-    /// Waits until the replay of this test and `verify` both find all tables equal.
-    async fn check(&self) {
+    /// Waits until the replay of this test, `verify` and the readers of the lake find all tables equal.
+    async fn check(&mut self) {
         let mut since = None;
         loop {
             let (code, text) = self.worker.exec(&["verify", "in"]).await;
-            let (differences, report) = (self.differences().await, self.report().await);
+            let (mut differences, report) = (self.differences().await, self.report().await);
+            if code == 0 && differences.is_empty() {
+                self.lake.merged().await;
+                for table in &self.tables {
+                    differences
+                        .extend(lake::differences(&mut self.readers, &self.database, table).await);
+                }
+            }
+            if let Some(first) = differences.first() {
+                println!("not yet: {first}");
+            }
             if code == 0 && differences.is_empty() {
                 return;
             }

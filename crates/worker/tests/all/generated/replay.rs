@@ -60,7 +60,7 @@ pub(crate) fn differences(table: Vec<Row>, topic: Vec<Row>) -> Vec<String> {
     }
     let describe = |(row, count): (Row, i32)| {
         let short = |value: &Option<String>| format!("{:.24}", value.as_deref().unwrap_or("NULL"));
-        let side = if count > 0 { "table" } else { "topic" };
+        let side = if count > 0 { "table" } else { "records" };
         let row: Vec<_> = row.iter().map(short).collect();
         format!("{} more in the {side}: {row:?}", count.abs())
     };

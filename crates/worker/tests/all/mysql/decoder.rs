@@ -36,7 +36,14 @@ CREATE TABLE t AS SELECT 1 => created s.t, rewritten s.t
 CREATE OR REPLACE TABLE t LIKE u => dropped s.t, created s.t
 CREATE TEMPORARY TABLE t (a int) =>
 CREATE DEFINER=`a`@`b` TRIGGER x AFTER INSERT ON t FOR EACH ROW DELETE FROM u =>
-CREATE UNIQUE INDEX i USING BTREE ON t (a) => altered s.t
+CREATE UNIQUE INDEX i USING BTREE ON t (a) => reindexed s.t
+ALTER TABLE t DROP INDEX `PRIMARY` => reindexed s.t
+ALTER TABLE t REORGANIZE PARTITION a, b INTO (PARTITION c VALUES IN (9)) => rewritten s.t
+ALTER TABLE t COMMENT 'a' ENGINE = 'BLACKHOLE' => rewritten s.t
+ALTER TABLE t ENGINE = InnoDB DEFAULT CHARACTER SET latin1, ALTER a SET DEFAULT 1 => altered s.t
+ALTER TABLE t COMMENT 'a' UNION = (u) => rewritten s.t
+FLASHBACK TABLE t TO BEFORE DROP => unknown
+GRANT SELECT ON t TO a =>
 RENAME TABLE t WAIT 1 TO x.u, `to` TO t => s.t to x.u, s.to to s.t
 RENAME USER a TO b =>
 ALTER TABLE t ADD a int DEFAULT NULL AFTER b, ADD KEY (a, b), ALGORITHM = INSTANT => altered s.t
@@ -75,6 +82,8 @@ fn describe(effect: &Effect) -> String {
         Effect::Renamed { from, to } => format!("{from} to {to}"),
         Effect::Altered(name) => format!("altered {name}"),
         Effect::ColumnRenamed { from, to, .. } => format!("column {from} to {to}"),
+        Effect::Reindexed(name) => format!("reindexed {name}"),
+        Effect::Unknown => "unknown".to_owned(),
         Effect::Rewritten(name) => format!("rewritten {name}"),
         Effect::Written(name) => format!("written {name}"),
         Effect::WrittenAnywhere => "written anywhere".to_owned(),

@@ -4,35 +4,8 @@ use serde_json::json;
 
 use super::case::{Case, TABLE, flavors, place};
 use crate::support::broker::Broker;
-use crate::support::mysql::{Flavor, Mysql};
-use crate::support::process::until;
-
-async fn replicate(primary: &Mysql, replica: &Mysql) {
-    let (host, port) = (primary.address.ip(), primary.address.port());
-    let change = match primary.flavor {
-        Flavor::Mysql => format!(
-            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}', SOURCE_PORT = {port}, SOURCE_USER = 'cdc',
-            SOURCE_PASSWORD = 'hunter22', SOURCE_SSL = 1, SOURCE_AUTO_POSITION = 1"
-        ),
-        Flavor::Mariadb => format!(
-            "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, MASTER_USER = 'cdc',
-            MASTER_PASSWORD = 'hunter22', MASTER_SSL = 1, MASTER_USE_GTID = slave_pos"
-        ),
-    };
-    replica.sql(&format!("{change}; START REPLICA")).await;
-}
-
-async fn replicated(primary: &Mysql, replica: &Mysql) {
-    let query = match primary.flavor {
-        Flavor::Mysql => "SELECT @@GLOBAL.gtid_executed",
-        Flavor::Mariadb => "SELECT @@gtid_current_pos",
-    };
-    let wanted = primary.rows(query).await;
-    until("the replica", async || {
-        (replica.rows(query).await == wanted).then_some(())
-    })
-    .await;
-}
+use crate::support::mysql::{Flavor, Mysql, replicate, replicated};
+use crate::support::relay::Service;
 
 async fn fails_over(flavor: Flavor) {
     let broker = Broker::start().await;
@@ -125,5 +98,23 @@ async fn a_replica_that_does_not_log_replicated_changes_is_refused() {
         replica.sql("STOP REPLICA").await;
         worker.running("in").await;
         case.assert_equal(&worker, "t").await;
+    }
+}
+
+#[tokio::test]
+async fn the_source_leaves_an_old_primary_that_stays_up() {
+    for flavor in flavors(Flavor::Mariadb) {
+        let (broker, old) = (Broker::start().await, Mysql::start(flavor, &[]).await);
+        let new = Mysql::start(flavor, &["--server-id=2", "--log-slave-updates"]).await;
+        replicate(&old, &new).await;
+        let mut case = Case::new(&broker, &old, "moved").await;
+        let service = Service::start(old.address, &mut case.config).await;
+        let worker = case.capture(TABLE).await;
+        replicated(&old, &new).await;
+        new.sql("STOP REPLICA; INSERT INTO moved.t VALUES (2, 'b')")
+            .await;
+        service.move_to(new.address);
+        worker.processed("in", 2).await;
+        assert_eq!(case.history("t").await, "Ii");
     }
 }

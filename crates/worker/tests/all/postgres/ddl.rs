@@ -168,11 +168,14 @@ async fn a_table_that_is_not_copied_automatically_is_stale_until_the_user_repair
     database.sql("ALTER TABLE u RENAME TO gone");
     is_stale(&worker, "public.u", "does not exist").await;
     database.sql("DROP TABLE heir; ALTER TABLE gone RENAME TO u");
+    is_stale(&worker, "public.u", "not fully captured").await;
     assert_eq!(worker.exec(&["copy", "in", "public.absent"]).await.0, 1);
     assert_eq!(worker.exec(&["copy", "in", "public.t"]).await.0, 0);
     cdc.converges("t").await;
     worker
-        .reports("in", |report| report["stale_tables"].is_null())
+        .reports("in", |report| {
+            report["stale_tables"][0]["table"] == "public.u"
+        })
         .await;
 
     // A copy requested while the worker is down runs once, at the next start.
@@ -318,4 +321,30 @@ async fn the_topic_of_a_table_has_the_rows_of_those_that_inherit_from_it() {
     worker.process.restart();
     step("", "v, w").await;
     assert!(!json!(cdc.events("t").await).to_string().contains("private"));
+}
+
+#[tokio::test]
+async fn rows_that_were_written_unlogged_are_copied_or_reported() {
+    let plain = ["brief", "long"]
+        .map(|name| PLAIN.replace('@', name))
+        .concat();
+    let publication =
+        "CREATE PUBLICATION rivven_pub FOR ALL TABLES WITH (publish_via_partition_root)";
+    let cdc = Cdc::start(&[&plain, &PARTS.replace('@', "t"), publication].concat()).await;
+    let (database, worker) = (&cdc.database, cdc.worker(&json!([]), &json!({})));
+    database.published().await;
+    database.sql(
+        "ALTER TABLE brief SET UNLOGGED; INSERT INTO brief VALUES (1); ALTER TABLE brief SET LOGGED;
+        ALTER TABLE long SET UNLOGGED; INSERT INTO long VALUES (1);
+        CREATE UNLOGGED TABLE t_2 PARTITION OF t DEFAULT; INSERT INTO t VALUES (20)",
+    );
+    is_stale(&worker, "public.long", "is unlogged").await;
+    is_stale(&worker, "public.t", "t_2 is unlogged").await;
+    database.sql("ALTER TABLE long SET LOGGED; ALTER TABLE t_2 SET LOGGED");
+    for table in ["brief", "long", "t"] {
+        cdc.converges(table).await;
+    }
+    worker
+        .reports("in", |it| it["stale_tables"].is_null())
+        .await;
 }

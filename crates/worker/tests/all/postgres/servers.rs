@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::copies::hold;
 use crate::support::broker::Broker;
-use crate::support::cdc::{Cdc, is_stale, waits_for};
+use crate::support::cdc::{Cdc, is_stale, waits_for, warns};
 use crate::support::certificate::Certificate;
 use crate::support::postgres::{PASSWORD, Postgres, default_programs, programs_of_18};
 use crate::support::process::until;
@@ -242,4 +242,28 @@ async fn version_18_fails_over_to_a_standby_without_a_new_copy() {
         cdc.converges(table).await;
         assert_eq!(cdc.count(table, "truncate").await, 0);
     }
+}
+
+#[tokio::test]
+async fn version_18_names_the_standby_that_holds_back_the_stream() {
+    let cdc = Cdc {
+        broker: Broker::start().await,
+        database: Postgres::start_with(programs_of_18(), Certificate::new(), TABLE).await,
+    };
+    let worker = cdc.worker(&json!(["t"]), &json!({}));
+    cdc.database.published().await;
+    cdc.database
+        .sql("SELECT pg_create_physical_replication_slot('away', true)");
+    cdc.database.set("synchronized_standby_slots = 'away'");
+    cdc.database
+        .wait_for("current_setting('synchronized_standby_slots') = 'away'")
+        .await;
+    cdc.database.sql("INSERT INTO t VALUES (2)");
+    assert!(
+        warns(&worker, "WaitsForStandby")
+            .await
+            .contains("the slot away")
+    );
+    cdc.database.set("synchronized_standby_slots = ''");
+    cdc.converges("t").await;
 }

@@ -162,3 +162,11 @@ pub(crate) async fn waits_for(worker: &Worker, text: &str) -> Value {
     let waits = |report: &Value| report["copy"]["waiting_for"].to_string().contains(text);
     worker.reports("in", waits).await
 }
+
+/// Waits for a warning, and returns its message.
+pub(crate) async fn warns(worker: &Worker, reason: &str) -> String {
+    let report = worker
+        .reports("in", |it| it["warnings"][0]["reason"] == reason)
+        .await;
+    report["warnings"][0]["message"].to_string()
+}

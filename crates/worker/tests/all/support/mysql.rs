@@ -229,3 +229,30 @@ impl Mysql {
         } })
     }
 }
+
+pub(crate) async fn replicate(primary: &Mysql, replica: &Mysql) {
+    let (host, port) = (primary.address.ip(), primary.address.port());
+    let change = match primary.flavor {
+        Flavor::Mysql => format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}', SOURCE_PORT = {port}, SOURCE_USER = 'cdc',
+            SOURCE_PASSWORD = 'hunter22', SOURCE_SSL = 1, SOURCE_AUTO_POSITION = 1"
+        ),
+        Flavor::Mariadb => format!(
+            "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, MASTER_USER = 'cdc',
+            MASTER_PASSWORD = 'hunter22', MASTER_SSL = 1, MASTER_USE_GTID = slave_pos"
+        ),
+    };
+    replica.sql(&format!("{change}; START REPLICA")).await;
+}
+
+pub(crate) async fn replicated(primary: &Mysql, replica: &Mysql) {
+    let query = match primary.flavor {
+        Flavor::Mysql => "SELECT @@GLOBAL.gtid_executed",
+        Flavor::Mariadb => "SELECT @@gtid_current_pos",
+    };
+    let wanted = primary.rows(query).await;
+    until("the replica", async || {
+        (replica.rows(query).await == wanted).then_some(())
+    })
+    .await;
+}

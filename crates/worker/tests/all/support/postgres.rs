@@ -21,7 +21,7 @@ pub(crate) const PASSWORD: &str = r#"s3"c'r${e}t@:/?%41"#;
 pub(crate) struct Postgres {
     pub(crate) process: Process,
     pub(crate) certificate: Certificate,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     data: TempDir,
     programs: PathBuf,
 }
@@ -122,6 +122,29 @@ impl Postgres {
         standby.set("hot_standby_feedback = on");
         standby.set("sync_replication_slots = on");
         standby
+    }
+
+    /// Stops this server, and returns a promoted standby with its data and slots, on any version.
+    pub(crate) async fn fork(&mut self) -> Self {
+        self.process.signal(Signal::INT);
+        assert_eq!(self.process.exit_code().await, Some(0));
+        let data = empty_folder();
+        output(
+            Command::new("cp")
+                .arg("-aT")
+                .args([self.data.path(), data.path()]),
+        );
+        let signal = data.path().join("standby.signal");
+        std::fs::write(&signal, "").unwrap();
+        chown(&signal, Some(user()), None).unwrap();
+        let standby = Self::run(self.programs.clone(), Certificate::new(), data).await;
+        standby.wait_for("pg_promote()").await;
+        standby
+    }
+
+    pub(crate) async fn restart(&mut self) {
+        self.process.restart();
+        self.wait_for("true").await;
     }
 
     pub(crate) fn set(&self, setting: &str) {

@@ -1,10 +1,12 @@
-//! Stands between a worker and its broker, and lets a test interfere with single requests.
+//! Stands between a worker and its broker, and lets a test interfere with single requests; or between a
+//! source and its database.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use rivven_protocol::{Request, Response, WireFormat};
+use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -95,5 +97,44 @@ async fn serve<Decision: Future<Output = Action>>(
         if closes {
             return;
         }
+    }
+}
+
+/// The address of a database, which a failover moves. Open connections stay with their server.
+pub(crate) struct Service {
+    target: Arc<Mutex<SocketAddr>>,
+    _task: JoinSet<()>,
+}
+
+impl Service {
+    /// Also points the `config` of a source to it.
+    pub(crate) async fn start(server: SocketAddr, config: &mut Value) -> Self {
+        let (address, target) = (address(), Arc::new(Mutex::new(server)));
+        config["host"] = json!(address.ip());
+        config["port"] = json!(address.port());
+        config["tls"] = json!({ "mode": "require" });
+        let listener = TcpListener::bind(address).await.unwrap();
+        let (current, mut task) = (target.clone(), JoinSet::new());
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                let mut client = listener.accept().await.unwrap().0;
+                let server = *current.lock().unwrap();
+                connections.spawn(async move {
+                    let mut server = TcpStream::connect(server).await?;
+                    client.set_nodelay(true)?;
+                    server.set_nodelay(true)?;
+                    tokio::io::copy_bidirectional(&mut client, &mut server).await
+                });
+            }
+        });
+        Self {
+            target,
+            _task: task,
+        }
+    }
+
+    pub(crate) fn move_to(&self, server: SocketAddr) {
+        *self.target.lock().unwrap() = server;
     }
 }

@@ -73,7 +73,7 @@ ALTER ONLINE TABLE IF EXISTS @ WAIT 9 ADD INDEX IF NOT EXISTS i (id); ~ ALTER IN
 pub(crate) const POSTGRES_SETUP: &str =
     "CREATE SCHEMA elsewhere; CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler";
 
-/// All forms in a random order, so that a long run has each.
+/// All forms in a random order.
 pub(crate) fn shuffled(rng: &mut Rng, engine: Engine) -> Vec<&'static str> {
     let texts = match engine {
         Engine::Postgres => [POSTGRES, ""],
@@ -83,6 +83,10 @@ pub(crate) fn shuffled(rng: &mut Rng, engine: Engine) -> Vec<&'static str> {
     let mut forms: Vec<_> = texts.into_iter().flat_map(|it| it.trim().lines()).collect();
     rng.shuffle(&mut forms);
     forms
+}
+
+pub(crate) fn needs_partitions(form: &str) -> bool {
+    form.contains("PARTITION ^") || form.contains("PARTITION ALL")
 }
 
 pub(crate) fn statements(rng: &mut Rng, form: &str, table: &mut Table) -> Vec<String> {

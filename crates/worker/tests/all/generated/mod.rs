@@ -60,6 +60,9 @@ async fn campaign(engine: Engine) {
         let mut run = Run::start(engine, seed).await;
         // Loads the views.
         run.check().await;
+        if is_long {
+            run.alter_in_every_form(engine).await;
+        }
         for round in 0..if is_long { 12 } else { 2 } {
             println!("round {round}");
             run.round().await;
@@ -183,12 +186,33 @@ impl Run {
         self.verify_while_writing().await;
     }
 
-    async fn alter(&mut self, index: usize) {
-        let table = &mut self.tables[index];
-        if self.forms.is_empty() {
-            self.forms = grammar::shuffled(&mut self.rng, table.engine);
+    async fn alter_in_every_form(&mut self, engine: Engine) {
+        self.forms = grammar::shuffled(&mut self.rng, engine);
+        while !self.forms.is_empty() {
+            for index in 0..TABLES.min(self.forms.len()) {
+                self.alter(index).await;
+            }
+            self.check().await;
         }
-        let statements = grammar::statements(&mut self.rng, self.forms.pop().unwrap(), table);
+    }
+
+    async fn alter(&mut self, index: usize) {
+        let (engine, name) = (self.tables[index].engine, self.tables[index].name.clone());
+        if self.forms.is_empty() {
+            self.forms = grammar::shuffled(&mut self.rng, engine);
+        }
+        let (form, table) = (self.forms.pop().unwrap(), &mut self.tables[index]);
+        if grammar::needs_partitions(form) && table.partitions.is_none() {
+            while table.partitions.is_none() {
+                *table = Table::random(&mut self.rng, engine, &name, index == MASKED);
+            }
+            let rows = vec![table.insert(&mut self.rng, ddl::ROWS)];
+            let statements = [vec![format!("DROP TABLE {name}")], table.create(), rows].concat();
+            log(&statements);
+            self.database.execute(&statements).await;
+            self.check().await;
+        }
+        let statements = grammar::statements(&mut self.rng, form, &mut self.tables[index]);
         log(&statements);
         for error in self.database.run(&statements).await {
             println!("refused: {error}");

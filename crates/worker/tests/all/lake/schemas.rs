@@ -42,6 +42,7 @@ async fn a_column_type_change_converts_old_values_only_if_lossless() {
     let mut pipeline = Pipeline::start("none").await;
     let (mut old, mut new) = (vec![json!(["id", "int32"])], vec![json!(["id", "int32"])]);
     let (mut row, mut checks) = (json!({ "id": "1" }), Vec::new());
+    let mut empty = json!({ "id": "2" });
     checks.push((
         r#"CREATE TABLE result AS FROM "t+unfit""#.to_owned(),
         json!([[2]]),
@@ -51,13 +52,14 @@ async fn a_column_type_change_converts_old_values_only_if_lossless() {
         old.push(json!([name, from]));
         new.push(json!([name, to]));
         row[&name] = json!(text);
+        empty[&name] = Value::Null;
         let query =
             format!("SELECT {name}::VARCHAR, _rivven_unfit['{name}'] FROM result WHERE id = 1");
         checks.push((query, json!([[shown.ok(), shown.err()]])));
     }
     let changes = [
         table("t", old.into()).insert(0, row),
-        table("t", new.into()).insert(1, json!({ "id": "2" })),
+        table("t", new.into()).insert(1, empty),
     ];
     pipeline.store(0, changes).await;
     pipeline.lake.assert(&checks).await;

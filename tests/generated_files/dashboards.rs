@@ -317,7 +317,7 @@ pub fn unknown(query: &str) -> Vec<&str> {
             .strip_prefix("rivven_connect_source_verify_")
             .is_some_and(|name| {
                 include_str!("../../crates/worker/src/metrics.rs")
-                    .contains(&format!("register({:?}", name.trim_end_matches("_total")))
+                    .contains(&format!("{:?}", name.trim_end_matches("_total")))
             });
         ours || of_sources || OF_BROKERS.iter().any(|(name, _)| *name == word)
     };

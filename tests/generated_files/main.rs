@@ -109,6 +109,10 @@ fn alerts_and_dashboards_query_only_existing_metrics() {
     // The test cases also use only series that the operator exports.
     for series in alerts.flat_map(|alert| [alert.fires, alert.silent].concat()) {
         let name = series.split(['{', ' ']).next().unwrap_or_default();
+        if name.starts_with("rivven_connect_") {
+            // The worker's tests check the labels of its metrics.
+            continue;
+        }
         let metric = METRICS.iter().find(|metric| metric.name == name);
         let labels: Vec<&str> = alerts::labels(series)
             .into_iter()

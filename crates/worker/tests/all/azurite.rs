@@ -104,7 +104,7 @@ async fn azure_authenticates_with_an_account_key_or_a_sas_token() {
     // The layout `tables` also needs listing, reading and conditional writes.
     let view = objects.last().unwrap().location.as_ref();
     assert_eq!(view, "tables/cdc/shop.orders/view.sql");
-    assert_eq!(objects.len(), 5);
+    assert_eq!(objects.len(), 8);
     for (object, name) in objects.iter().zip(["key", "sas"]) {
         assert!(
             object

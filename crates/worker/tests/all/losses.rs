@@ -136,7 +136,7 @@ async fn a_running_pipeline_loses_no_change_when_the_broker_volume_is_lost() {
     assert_eq!(replay::orders(&delivered.collect::<Vec<_>>()), rows);
 
     broker.drained("lake", TOPIC).await;
-    let mut blocks = include_str!("../../../../docs/lake.md").split("```");
+    let mut blocks = include_str!("../../../../docs/reference/worker-sinks.md").split("```");
     let query = blocks.find(|block| block.starts_with("sql\nWITH")).unwrap();
     let query = query[3..].replace("s3://data-lake", "lake");
     let query = query.trim_end().trim_end_matches(';');

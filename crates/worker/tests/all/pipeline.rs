@@ -126,7 +126,7 @@ async fn every_change_reaches_the_bucket_in_order_despite_kills() {
         .query(r#"SELECT key, value FROM 'lake/*/*.parquet' ORDER BY partition, "offset""#)
         .await;
     assert!(histories(&rows) == expected, "by offset");
-    let manual = include_str!("../../../../docs/lake.md");
+    let manual = include_str!("../../../../docs/reference/worker-sinks.md");
     let query = manual
         .split("```")
         .filter_map(|block| block.strip_prefix("sql"))

@@ -370,6 +370,30 @@ spec:
           for: 0m
           labels:
             severity: warning
+        - alert: RivvenComparisonDiffers
+          annotations:
+            description: A copy may have repaired it already, but readers had wrong rows. The
+              worker's log names the table.
+            runbook_url: docs/on-call.md#a-table-differs-from-its-topic
+            summary: The scheduled comparison of source {{ $labels.source }} in {{ $labels.namespace
+              }} has found a difference
+          expr: max by (namespace, source) (increase(rivven_connect_source_verify_differences_total[1h]))
+            > 0
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenConnectorWarning
+          annotations:
+            description: It runs, but records may not flow. The condition ConnectorsHealthy
+              says why, and what to do.
+            runbook_url: docs/on-call.md#a-connector-reports-a-warning
+            summary: A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }}
+              reports a warning
+          expr: max by (namespace, name) (rivven_operator_condition{type="ConnectorsHealthy"})
+            == 1
+          for: 5m
+          labels:
+            severity: warning
         - alert: RivvenRetentionWaits
           annotations:
             description: The volume fills until the backup works again. The condition ExpiredRecordsSaved

@@ -250,17 +250,11 @@ impl Status {
 
     /// Logs and counts an error. All errors pass here, so that all are redacted.
     pub(crate) fn error(&self, error: &anyhow::Error) {
-        let message = self.log(error);
+        let message = self.redactor.message(error);
+        tracing::error!("{} {}: {message}", self.role.as_str(), self.name);
         let mut report = self.lock();
         report.errors_count += 1;
         report.last_error = Some(message);
-    }
-
-    /// Logs an error without counting it, and returns its redacted text.
-    pub(crate) fn log(&self, error: &anyhow::Error) -> String {
-        let message = self.redactor.message(error);
-        tracing::error!("{} {}: {message}", self.role.as_str(), self.name);
-        message
     }
 
     pub(crate) fn set_changes_missing(&self, cause: Option<&str>) {

@@ -14,8 +14,6 @@ struct State {
     /// A part of a request line, and how many writes with it may pass.
     closes_at: Option<(&'static str, usize)>,
     held: Option<String>,
-    /// Such a write gets an error, instead of no answer.
-    refuses: bool,
 }
 
 #[derive(Clone, Default)]
@@ -49,13 +47,6 @@ impl Gate {
             // A client waits for each response, so a request begins with a read.
             while let count @ 1.. = requests.read(&mut buffer).await? {
                 if !self.passes(&buffer[..count]) {
-                    if self.0.lock().unwrap().refuses {
-                        // The store refuses a request whose signature is for another bucket.
-                        let bucket = buffer.iter().position(|it| *it == b'/').unwrap() + 1;
-                        buffer[bucket] = b'f';
-                        store.write_all(&buffer[..count]).await?;
-                        continue;
-                    }
                     return std::future::pending().await;
                 }
                 store.write_all(&buffer[..count]).await?;
@@ -88,11 +79,6 @@ impl Gate {
 
     pub(super) fn close_at(&self, part: &'static str, after: usize) {
         self.0.lock().unwrap().closes_at = Some((part, after));
-    }
-
-    pub(super) fn refuse(&self, part: &'static str) {
-        self.close_at(part, 0);
-        self.0.lock().unwrap().refuses = true;
     }
 
     pub(super) fn held(&self) -> Option<String> {

@@ -321,17 +321,3 @@ async fn the_memory_of_a_merge_does_not_grow_with_the_table() {
     }
     assert!(peaks[1] < peaks[0] + 32, "{peaks:?}");
 }
-
-#[tokio::test]
-async fn a_refused_merge_is_a_warning_until_it_succeeds() {
-    let mut pipeline = large_table(3, 3, "'v'").await;
-    let gate = Gate::before(&mut pipeline.sink).await;
-    gate.refuse("/current/");
-    let worker = Worker::sink(&pipeline.broker, &pipeline.sink);
-    let report = worker
-        .reports("out", |it| it["warnings"][0]["reason"] == "MergeFailed")
-        .await;
-    assert_eq!(report["errors_count"], 0);
-    gate.open();
-    worker.reports("out", |it| it["warnings"].is_null()).await;
-}

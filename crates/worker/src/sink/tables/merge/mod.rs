@@ -13,7 +13,7 @@ mod sort;
 mod texts;
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -44,37 +44,27 @@ pub(crate) struct Merging {
 impl Merging {
     /// Merges one table at a time, until the worker stops.
     pub(super) async fn run(self, catalog: Arc<Catalog>, context: Context) {
-        let (mut paused, mut failing) = (HashMap::<_, Instant>::new(), BTreeSet::new());
+        let mut failed = HashMap::<_, Instant>::new();
         while context.pause(POLL_INTERVAL).await {
-            paused.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
+            failed.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
             for folder in catalog.due(self.interval) {
                 let (path, catalog) = (folder.path.clone(), catalog.clone());
-                if paused.contains_key(&path) {
+                if failed.contains_key(&path) {
                     continue;
                 }
                 let merge = tokio::task::spawn_blocking(move || self.merge(&catalog, &folder));
                 let result = merge.await.context("report this bug with the log");
-                match result.and_then(|result| result) {
-                    Ok(()) => _ = failing.remove(&path),
-                    Err(error) if error.is::<Postponed>() => {
-                        tracing::info!("the merge of {path} waits, because {error}");
-                        paused.insert(path, Instant::now());
-                    }
-                    Err(error) => {
-                        context
-                            .status
-                            .log(&error.context(format!("cannot merge {path}")));
-                        failing.insert(path.clone());
-                        paused.insert(path, Instant::now());
-                    }
+                let Err(error) = result.and_then(|result| result) else {
+                    continue;
+                };
+                if error.is::<Postponed>() {
+                    tracing::info!("the merge of {path} waits, because {error}");
+                } else {
+                    context.status.error(&error.context(format!(
+                        "cannot merge {path}, so its folder current falls behind (merge_interval_secs: 0 turns merging off)"
+                    )));
                 }
-                // Only a warning, because changes are still delivered, also by a sink that may not delete.
-                let warning = failing.first().map(|path| format!(
-                    "cannot merge {path}, so its folder current falls behind; the worker's log says why (merge_interval_secs: 0 turns merging off)"
-                ));
-                context
-                    .status
-                    .set_warning("MergeFailed", warning.as_deref());
+                failed.insert(path, Instant::now());
             }
         }
     }

@@ -158,6 +158,36 @@ async fn readers_get_the_whole_table_after_a_kill_at_each_write() {
     }
 }
 
+#[tokio::test]
+async fn a_failed_merge_is_a_warning_until_one_succeeds() {
+    let mut pipeline = Pipeline::start("none").await;
+    let gate = Gate::before(&mut pipeline.sink).await;
+    gate.close_at("-0.part", 0);
+    pipeline.sink["config"]["merge_interval_secs"] = json!(1);
+    pipeline.restart().await;
+    pipeline.store(0, [films().insert(1, row(1, "a"))]).await;
+    until("the merge", async || gate.held()).await;
+    let store = pipeline.lake.store.clone();
+    let page = pipeline
+        .lake
+        .objects()
+        .await
+        .into_iter()
+        .find(|it| it.location.as_ref().contains("/work/"));
+    let page = page.unwrap().location;
+    let content = store.get(&page).await.unwrap().bytes().await.unwrap();
+    store.put(&page, "damaged".into()).await.unwrap();
+    gate.open();
+    pipeline.restart().await;
+    let worker = &pipeline.worker;
+    let report = worker
+        .reports("out", |it| it["warnings"][0]["reason"] == "MergeFailed")
+        .await;
+    assert_eq!(report["errors_count"], 0);
+    store.put(&page, content.into()).await.unwrap();
+    worker.reports("out", |it| it["warnings"].is_null()).await;
+}
+
 /// Stops the worker, and leaves the bucket and the group as the release without indexes did. It has
 /// stored the insert of row 9, a truncate, and the inserts of rows 1 and 2.
 async fn inherit(pipeline: &mut Pipeline) {

@@ -13,7 +13,7 @@ mod sort;
 mod texts;
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,7 @@ use crate::sink::formats::Compression;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_RETRY_PAUSE: Duration = Duration::from_mins(10);
+const FAILED: &str = "a merge has failed, so a table's folder current falls behind: see the log, and check that the credentials can delete; merge_interval_secs: 0 turns merging off";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Merging {
@@ -44,27 +45,31 @@ pub(crate) struct Merging {
 impl Merging {
     /// Merges one table at a time, until the worker stops.
     pub(super) async fn run(self, catalog: Arc<Catalog>, context: Context) {
-        let mut failed = HashMap::<_, Instant>::new();
+        let (mut paused, mut failed) = (HashMap::<_, Instant>::new(), HashSet::new());
         while context.pause(POLL_INTERVAL).await {
-            failed.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
+            paused.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
             for folder in catalog.due(self.interval) {
                 let (path, catalog) = (folder.path.clone(), catalog.clone());
-                if failed.contains_key(&path) {
+                if paused.contains_key(&path) {
                     continue;
                 }
                 let merge = tokio::task::spawn_blocking(move || self.merge(&catalog, &folder));
                 let result = merge.await.context("report this bug with the log");
-                let Err(error) = result.and_then(|result| result) else {
-                    continue;
-                };
-                if error.is::<Postponed>() {
-                    tracing::info!("the merge of {path} waits, because {error}");
-                } else {
-                    context.status.error(&error.context(format!(
-                        "cannot merge {path}, so its folder current falls behind (merge_interval_secs: 0 turns merging off)"
-                    )));
+                failed.remove(&path);
+                if let Err(error) = result.and_then(|result| result) {
+                    paused.insert(path.clone(), Instant::now());
+                    if error.is::<Postponed>() {
+                        tracing::info!("the merge of {path} waits, because {error}");
+                    } else {
+                        // It is no error of the sink, which still delivers and may lack the right to delete.
+                        context
+                            .status
+                            .warn(&format!("cannot merge {path}: {error:#}"));
+                        failed.insert(path);
+                    }
                 }
-                failed.insert(path, Instant::now());
+                let warning = (!failed.is_empty()).then_some(FAILED);
+                context.status.set_warning("MergeFailed", warning);
             }
         }
     }

@@ -69,6 +69,7 @@ pub(super) const PARTS: &[Part] = &[
         let mypy =
             program(tools::python()?).args(["-m", "mypy", "--strict", "--cache-dir=/dev/null"]);
         mypy.args(["published.py", "campaign/clients.py", "examples/orders.py"])
+            .arg(package(WORKER_PACKAGE).join("tests/all/support/lake.py"))
             .dir(paths::root().join("crates/proxy/tests/all"))
             .show()
             .map(|()| ONE)

@@ -149,7 +149,7 @@ impl Cluster {
             }
             2 => (found.is_audited, found.access_problems) = (true, vec![text()]),
             3 => {
-                (found.unknown_version, found.size_without_unit) = (Some(text()), Some(text()));
+                (found.single_broker_edit, found.size_without_unit) = (Some(text()), Some(text()));
                 (found.connection_limit, found.poll_interval) =
                     (Some(text()), Some(Duration::from_mins(1)));
             }

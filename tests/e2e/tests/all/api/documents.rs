@@ -13,10 +13,14 @@ async fn every_manifest_of_the_manual_passes_strict_validation() {
     let shown = manifests::below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"));
     let mut problems = Vec::new();
     for (page, object) in &shown {
-        let found = match place.create(object).await {
+        let mut found = match place.create(object).await {
             Ok(stored) => objections(&stored),
             Err(refusal) => vec![refusal],
         };
+        if object["spec"]["auth"]["mechanism"] == "scram" && object["spec"]["version"] == "0.0.22" {
+            // The proxy checks these logins, and `objections` knows only what the broker can do.
+            found.retain(|it| !it.starts_with("BrokerCannotAuthenticate"));
+        }
         if !found.is_empty() {
             problems.push((page, &object["kind"], found));
         }

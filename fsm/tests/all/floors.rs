@@ -72,6 +72,7 @@ const FLOORS: &[&str] = &[
     "cluster/plan/answer",
     "cluster/plan/restore",
     "cluster/plan/objects",
+    "cluster/version_check",
     "cluster/plan/formation",
     "cluster/plan/canary",
     "cluster/plan/resize",

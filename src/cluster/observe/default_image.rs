@@ -37,7 +37,7 @@ pub(super) fn resolve(
 
 /// Returns the fields to set for the released broker. `None`: the spec names a known version of
 /// another image, which is a build of its own.
-pub(in crate::cluster) fn single_broker_edit(spec: &RivvenClusterSpec) -> Option<String> {
+pub(crate) fn single_broker_edit(spec: &RivvenClusterSpec) -> Option<String> {
     let is_official = [DEFAULT, PUBLISHED].contains(&spec.image.as_str());
     let mut fields = Vec::from_iter(is_official.then_some("version: 0.0.22"));
     fields.push("replicas: 1");

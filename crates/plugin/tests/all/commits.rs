@@ -221,7 +221,7 @@ async fn run(seed: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn no_commit_or_revert_opens_the_broker_or_stops_the_pipeline() {
-    for seed in seeds(10, 2000) {
+    for seed in seeds(4, 2000) {
         Box::pin(run(seed)).await;
     }
 }

@@ -273,7 +273,7 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     let mut holds = true;
     for partitions in [1, 6] {
         for (name, title, work, pairs, target) in [
-            ("copy", "copy", Work::Copy, 1, 0.8),
+            ("copy", "copy", Work::Copy, 5, 0.8),
             (
                 "stream",
                 "stream, `ordering: row`",
@@ -309,7 +309,8 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
 async fn a_source_is_about_as_fast_through_the_proxy() {
     let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
     let (pairs, rows) = if is_full {
-        (5, rows_or(40_000))
+        // Many short pairs, because the speed of a shared disk changes within seconds.
+        (15, rows_or(12_000))
     } else {
         (1, 200)
     };

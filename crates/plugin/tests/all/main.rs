@@ -6,6 +6,10 @@
 mod support;
 mod terminal;
 
+/// Uses the operator's allocator, which makes the campaign of commits faster.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 mod all_namespaces;
 mod check;
 mod commits;

@@ -169,7 +169,7 @@ impl Task {
         }
     }
 
-    /// Whether the task measures the speed or memory of programs.
+    /// Whether the task measures programs of the tests' own build. `Benchmark` measures only release builds.
     const fn measures(&self) -> bool {
         matches!(
             self,
@@ -179,7 +179,6 @@ impl Task {
             } | Self::E2e { release: true, .. }
                 | Self::Many { .. }
                 | Self::Soak { .. }
-                | Self::Benchmark
                 | Self::Measure { .. }
                 | Self::Renew
         )

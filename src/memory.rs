@@ -68,6 +68,11 @@ pub(crate) struct State {
     /// The name of the ConfigMap with its roles, and the watch on it.
     pub roles: Option<Box<(String, Followed)>>,
 
+    // A connect.
+    /// Its last `tls` that was enabled. Its ConfigMap records that only while the cluster is ready. If both
+    /// lack it, the status asks for it.
+    pub last_tls: Option<Box<Value>>,
+
     // A user.
     /// The hashes of the passwords in its Secret, for the cluster's policy.
     pub passwords: Option<Vec<Verifier>>,

@@ -101,6 +101,9 @@ pub(crate) async fn observe_connect(
         Err(_) if view.observation.deletion.is_some() => Secrets::new(),
         read => read?,
     };
+    if is_accepted(&view.observation) {
+        transport::remember(&observer.memory, connect);
+    }
     let mut chosen = None;
     if can_run(&view.observation) {
         let (caches, reader) = (&observer.caches, &observer.reader);
@@ -421,14 +424,18 @@ async fn render_connect(
 
 /// Returns true if the connect is not being deleted, its spec is accepted and its cluster is Ready.
 fn can_run(observed: &fsm::Observation) -> bool {
+    observed.deletion.is_none()
+        && is_accepted(observed)
+        && matches!(observed.cluster, Cluster::Ready { .. })
+}
+
+fn is_accepted(observed: &fsm::Observation) -> bool {
     let refused = [
         &observed.requested.problems,
         &observed.requested.unsupported,
         &observed.requested.not_allowed,
     ];
-    observed.deletion.is_none()
-        && refused.into_iter().all(Vec::is_empty)
-        && matches!(observed.cluster, Cluster::Ready { .. })
+    refused.into_iter().all(Vec::is_empty)
 }
 
 /// Returns the hash of each worker's desired pod template.

@@ -109,9 +109,7 @@ pub(super) async fn choose(
     let hash = compare::hash(&json!([requested, restarted]));
     let mut chosen = Chosen::default();
     chosen.record.proven = record.proven;
-    chosen.record.tls = Some(connect.spec.tls.clone())
-        .filter(|it| it.enabled)
-        .or(record.tls);
+    chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
     // Settings that this installation no longer allows are nothing to return to.
     let proven = (chosen.record.proven.as_ref())
         .filter(|proven| **proven != requested)

@@ -1,9 +1,31 @@
 //! Chooses whether workers use TLS. They follow the running broker, whose restart may wait for days.
 
+use serde::Deserialize;
+use serde_json::json;
+
 use crate::api::{RivvenConnect, TlsSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::memory::Memory;
 use crate::shared::certificate::served_tls;
+
+/// Remembers the settings of an accepted spec. A commit that turns TLS on can be reverted while the
+/// broker restarts for it, and the workers then need its settings, although they never ran with them.
+pub(super) fn remember(memory: &Memory, connect: &RivvenConnect) {
+    if connect.spec.tls.enabled {
+        let tls = Box::new(json!(connect.spec.tls));
+        memory.update(ObjectKey::of(connect).uid, |state| {
+            state.last_tls = Some(tls);
+        });
+    }
+}
+
+/// Returns the last settings with TLS that this process has seen.
+pub(super) fn remembered(memory: &Memory, connect: &RivvenConnect) -> Option<TlsSpec> {
+    memory.get(ObjectKey::of(connect).uid, |state| {
+        TlsSpec::deserialize(state.last_tls.as_deref()?).ok()
+    })
+}
 
 /// Returns the settings to use instead of the requested ones, and why. `last` has those with which the
 /// workers last used TLS.

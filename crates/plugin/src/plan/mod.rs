@@ -18,7 +18,7 @@ use clap::Args;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use rivven_fsm::cluster::forecast::{self, Event, Outcome};
-use rivven_fsm::cluster::{Object, Step};
+use rivven_fsm::cluster::{Object, Observation, Step};
 use rivven_fsm::{Cause, Phase, Reason};
 use rivven_operator::api::{BlockedBy, RivvenCluster};
 use rivven_operator::names;
@@ -83,7 +83,7 @@ pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
 async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan, Error> {
     let place = file::place(server, target, changed)?;
     let name = place.name;
-    let unknown = schema::unknown_fields("RivvenCluster", changed);
+    let unknown = schema::unknown_fields::<RivvenCluster>(changed);
     if !unknown.is_empty() {
         return Err(Error::Usage(format!(
             "{name}: a RivvenCluster has no {}",
@@ -175,8 +175,14 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         text.push_str(&wrapped("  Stays     ", &plain(why), width()));
     }
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
-    let outcome = forecast::run(sight.observation, operations, now);
-    text.push_str(&narrated(&outcome, before.is_none()));
+    let is_stopping = is_stopping(&sight.observation);
+    let mut outcome = forecast::run(sight.observation, operations, now);
+    if is_stopping && outcome.downtime.is_empty() {
+        outcome
+            .downtime
+            .push("the brokers are already being stopped".to_owned());
+    }
+    text.push_str(&narrated(&outcome, before.is_none(), is_stopping));
     // With three or more brokers, downtime depends on replica placement, which the plan only guesses.
     for why in outcome
         .downtime
@@ -283,6 +289,14 @@ fn differ(before: &Value, after: &Value, path: &str, paths: &mut Vec<String>) {
     }
 }
 
+/// Whether an earlier change stops the brokers. A revert comes too late to keep their pods.
+fn is_stopping(seen: &Observation) -> bool {
+    seen.stateful_set
+        .as_ref()
+        .is_some_and(|set| set.replicas == 0)
+        && seen.brokers.iter().any(|broker| broker.pod.is_some())
+}
+
 fn is_carried_out(outcome: &Outcome) -> bool {
     outcome.end.phase == Phase::Ready || outcome.end.reason.as_str() == STOPPED
 }
@@ -292,9 +306,9 @@ fn remedy(reason: Reason) -> String {
 }
 
 /// Describes the events in order, each once.
-fn narrated(outcome: &Outcome, is_new: bool) -> String {
+fn narrated(outcome: &Outcome, is_new: bool, is_stopping: bool) -> String {
     let mut lines: Vec<String> = Vec::new();
-    let (mut restarts, mut stopped) = (Vec::new(), false);
+    let (mut restarts, mut stopped) = (Vec::new(), is_stopping);
     for event in &outcome.events {
         let line = match event {
             Event::Create(Object::StatefulSet) if stopped => {

@@ -1,21 +1,17 @@
 //! Finds fields of a file that the CRD does not define. The API server would drop them silently, or
 //! reject the object.
 
-use std::sync::LazyLock;
-
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
-use rivven_operator::api::crds;
+use kube::CustomResourceExt;
 use serde_json::Value;
 
 /// The paths of the spec's fields that the CRD does not define.
-pub fn unknown_fields(kind: &str, object: &Value) -> Vec<String> {
-    // Generating them takes longer than the rest of an object's plan.
-    static CRDS: LazyLock<Vec<CustomResourceDefinition>> = LazyLock::new(crds);
-    let crd = CRDS.iter().find(|crd| crd.spec.names.kind == kind);
-    let schema = crd.and_then(|crd| {
-        let schema = crd.spec.versions.last()?.schema.as_ref()?;
+pub fn unknown_fields<K: CustomResourceExt>(object: &Value) -> Vec<String> {
+    let crd = K::crd();
+    let schema = crd.spec.versions.last().and_then(|version| {
+        let schema = version.schema.as_ref()?;
         let fields = schema.open_api_v3_schema.as_ref()?.properties.as_ref()?;
         fields.get("spec")
     });

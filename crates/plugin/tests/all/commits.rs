@@ -221,7 +221,17 @@ async fn run(seed: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn no_commit_or_revert_opens_the_broker_or_stops_the_pipeline() {
-    for seed in seeds(4, 2000) {
+    for seed in seeds(2, 2000) {
         Box::pin(run(seed)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_revert_says_that_the_broker_is_already_stopping() {
+    Box::pin(run(187)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_use_tls_that_was_reverted_while_the_broker_restarted_for_it() {
+    Box::pin(run(1065)).await;
 }

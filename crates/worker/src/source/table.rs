@@ -8,7 +8,7 @@ use serde::Serialize;
 
 pub(crate) use super::change::{Cell, Change, Row};
 use super::event::{CopyId, Event, Origin, Pass};
-use super::publisher::{MAX_RECORD_BYTES, Order, Publisher, Route};
+use super::publisher::{Encoder, Order, Publisher, Route};
 use super::selection::{Rule, Visibility};
 use super::types::ColumnType;
 use crate::error::permanent;
@@ -191,7 +191,7 @@ impl Table {
         origin: &mut Origin,
         publisher: &mut Publisher,
     ) -> Result<()> {
-        let (route, record) = self.encode(change, origin)?;
+        let (route, record) = self.encode(change, origin, &mut publisher.encoder)?;
         origin.sequence += 1;
         if origin.snapshot {
             // The rows of a table without a key all have the same hash.
@@ -204,7 +204,12 @@ impl Table {
         publisher.push(&self.topic, route, record).await
     }
 
-    fn encode(&self, change: &Change<'_>, origin: &Origin) -> Result<(Route, BatchRecord)> {
+    fn encode(
+        &self,
+        change: &Change<'_>,
+        origin: &Origin,
+        encoder: &mut Encoder,
+    ) -> Result<(Route, BatchRecord)> {
         let (kind, row, data) = match change {
             Change::Insert(row) => ("insert", Some(row), Data::Row(self.fields(row)?)),
             Change::Delete(row) => ("delete", Some(row), Data::Row(self.fields(row)?)),
@@ -232,25 +237,21 @@ impl Table {
                 columns: self.types.as_deref().filter(|_| has_columns),
             },
         };
-        // The limit applies while writing, because escapes can make a value six times as long.
-        let mut value = Limited(Vec::with_capacity(512));
-        serde_json::to_writer(&mut value, &event).map_err(|_| {
-            permanent!("a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns", self.name, origin.position)
-        })?;
-        let key = row
-            .map(|row| serde_json::to_vec(&(&self.name, self.key(row))))
-            .transpose()?;
+        let too_large = |_| {
+            permanent!(
+                "a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns",
+                self.name,
+                origin.position
+            )
+        };
+        let value = encoder.json(&event).map_err(too_large)?;
+        let key = row.map(|row| encoder.json(&(&self.name, self.key(row))));
+        let key = key.transpose().map_err(too_large)?;
         let route = key.as_ref().map_or(Route::EveryPartition, |key| {
             Route::Hash(crc32fast::hash(key).into())
         });
-        let key = key.filter(|_| self.has_visible_key()).map(Into::into);
-        Ok((
-            route,
-            BatchRecord {
-                key,
-                value: value.0.into(),
-            },
-        ))
+        let key = key.filter(|_| self.has_visible_key());
+        Ok((route, BatchRecord { key, value }))
     }
 
     fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>> {
@@ -309,26 +310,5 @@ impl Table {
             .filter(|column| column.is_key)
             .peekable();
         key.peek().is_some() && key.all(|column| column.visibility == Visibility::Visible)
-    }
-}
-
-/// The value of a record. `bytes::buf::Limit` is slow for the many small writes of JSON.
-struct Limited(Vec<u8>);
-
-impl std::io::Write for Limited {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.write_all(bytes).map(|()| bytes.len())
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        if self.0.len() + bytes.len() > MAX_RECORD_BYTES {
-            return Err(std::io::ErrorKind::WriteZero.into());
-        }
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
     }
 }

@@ -261,7 +261,7 @@ async fn compare(
 #[tokio::test]
 async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
-    let rows = rows_or(if is_full { 80_000 } else { 200 });
+    let rows = rows_or(if is_full { 240_000 } else { 200 });
     let (broker, database) = (Broker::start_on_disk().await, Postgres::start("").await);
     let is_in_memory = rustix::fs::statfs(broker.data.path()).unwrap().f_type == TMPFS_MAGIC;
     assert!(!(is_full && is_in_memory), "/var/tmp must be on a disk");
@@ -272,17 +272,17 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
     ];
     let mut holds = true;
     for partitions in [1, 6] {
-        for (name, title, work, pairs, target) in [
-            ("copy", "copy", Work::Copy, 5, 0.8),
+        for (name, title, work, rows, target) in [
+            ("copy", "copy", Work::Copy, rows.min(80_000), 0.8),
             (
                 "stream",
                 "stream, `ordering: row`",
                 Work::Stream("row"),
-                5,
+                rows,
                 0.9,
             ),
         ] {
-            let pairs = if is_full { pairs } else { 1 };
+            let pairs = if is_full { 5 } else { 1 };
             let ([rate, bare, ratio], peak_mib) =
                 compare(&broker, &database, (name, partitions), work, (pairs, rows)).await;
             holds &= ratio >= bounds::limit(target, target / 3.0) && peak_mib < MAX_MIB;

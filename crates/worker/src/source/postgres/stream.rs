@@ -1,5 +1,6 @@
 //! Publishes the changes in the slot, and runs the copies between its transactions.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -108,17 +109,22 @@ impl Stream<'_> {
     async fn follow(&mut self, mut surveys: Receiver<Survey>) -> Result<()> {
         let context = self.tables.context;
         let mut due = Instant::now() + LINGER;
+        // They outlive the loop's turns, because a new timer for each row would wake the other thread.
+        let (mut timer, mut stopped) = (pin!(sleep_until(due)), pin!(context.stop.cancelled()));
         loop {
             let is_ready = self.transaction.is_none() && self.between_transactions().await?;
             // Each report also requests the server's position, for which surveys and chunks wait.
             if self.transaction.is_some() || self.survey.is_some() || self.copier.is_busy() {
                 due = due.min(Instant::now() + LINGER);
             }
+            if timer.deadline() != due {
+                timer.as_mut().reset(due);
+            }
             tokio::select! {
                 biased;
                 // Stopping inside a transaction would repeat its first changes.
-                () = context.stop.cancelled(), if self.transaction.is_none() => return Ok(()),
-                () = sleep_until(due) => {
+                () = &mut stopped, if self.transaction.is_none() => return Ok(()),
+                () = &mut timer => {
                     if self.publisher.is_busy() {
                         due = Instant::now() + LINGER;
                         self.feedback.send(None).await?;

@@ -1,5 +1,6 @@
 //! Publishes the records of a source in the background, and holds the source back while too many wait.
 
+mod encoder;
 mod pool;
 mod queue;
 mod recovery;
@@ -14,6 +15,7 @@ use rivven_protocol::BatchRecord;
 use serde::Deserialize;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub(crate) use self::encoder::{Encoder, MAX_RECORD_BYTES};
 use self::pool::{Pool, State};
 use self::queue::MAX_CHAIN;
 use self::recovery::Recovery;
@@ -21,7 +23,6 @@ use super::marks::{Check, Marks};
 use crate::broker::{Broker, Partition, check_topic_name};
 use crate::connector::Context;
 
-pub(crate) const MAX_RECORD_BYTES: usize = 8 << 20;
 /// Less than the largest record, so that only one of those is in memory.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The buffer grows with the requests in flight, so that a flush takes about a second at any rate.
@@ -71,6 +72,7 @@ pub(crate) enum Route {
 }
 
 pub(crate) struct Publisher {
+    pub(crate) encoder: Encoder,
     context: Context,
     config: TopicConfig,
     ordering: Order,
@@ -94,6 +96,7 @@ impl Publisher {
     pub(crate) async fn open(context: &Context, target: &Target) -> Result<Self> {
         let closed = CancellationToken::new();
         let mut publisher = Self {
+            encoder: Encoder::default(),
             context: context.clone(),
             config: target.config,
             ordering: target.ordering,
@@ -189,11 +192,10 @@ impl Publisher {
         self.is_at_barrier = is_barrier;
         let has_room = {
             let (mut state, mut longest) = (self.pool.lock(), 0);
-            for index in indexes {
+            let records = std::iter::repeat_n(record, indexes.len());
+            for (index, record) in indexes.zip(records) {
                 let topic = topic.to_owned();
-                longest = state
-                    .queue
-                    .push(Partition { topic, index }, chain, record.clone());
+                longest = state.queue.push(Partition { topic, index }, chain, record);
             }
             // A row that changes all the time must not fill a buffer that is meant for many connections.
             self.is_at_barrier |= longest >= MAX_CHAIN;
@@ -205,7 +207,6 @@ impl Publisher {
             note_receipts(&mut state, self.marks.as_mut());
             has_room(&state) && !state.is_paused
         };
-        drop(record);
         if !has_room {
             self.wait(self::has_room).await?;
         }

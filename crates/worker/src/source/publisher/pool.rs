@@ -209,8 +209,9 @@ impl Pool {
                 state.is_paused = true;
             }
         }
-        self.dispatch(&mut state);
+        // The task that is woken last runs first, and the broker must not wait while the source reads.
         self.changed.notify_one();
+        self.dispatch(&mut state);
     }
 
     fn release(&self, state: &mut State, broker: Box<Broker>) {

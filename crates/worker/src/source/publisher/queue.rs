@@ -24,12 +24,23 @@ pub(super) struct Batch {
     chains: Vec<u64>,
 }
 
+impl Batch {
+    fn add(&mut self, (number, record): Numbered) {
+        self.bytes += size(&record);
+        self.numbers.push(number);
+        self.records.push(record);
+    }
+}
+
+type Numbered = (u64, BatchRecord);
+
 #[derive(Default)]
 struct Chains {
-    /// The waiting records with their numbers. A chain stays here until the broker has all of it.
-    all: HashMap<u64, VecDeque<(u64, BatchRecord)>>,
-    /// The chains that are in no batch.
-    ready: VecDeque<u64>,
+    /// The chains that are in no batch, each with its first record. Most chains have no other, and so
+    /// need no allocation.
+    ready: VecDeque<(u64, Numbered)>,
+    /// The other waiting records. A chain stays here until the broker has all of it.
+    rest: HashMap<u64, VecDeque<Numbered>>,
     /// Records that wait or are in a batch.
     records: usize,
 }
@@ -55,7 +66,7 @@ fn size(record: &BatchRecord) -> usize {
 }
 
 impl Queue {
-    /// Without a chain, the record gets one of its own. Returns how many records of its chain wait.
+    /// Without a chain, the record gets one of its own. Returns about how many records of its chain wait.
     pub(super) fn push(
         &mut self,
         partition: Partition,
@@ -69,18 +80,20 @@ impl Queue {
         self.bytes += size(&record);
         let chains = self.partitions.entry(partition.clone()).or_default();
         chains.records += 1;
-        let records = match chains.all.entry(chain.unwrap_or(number)) {
-            Entry::Occupied(entry) => entry.into_mut(),
+        match chains.rest.entry(chain.unwrap_or(number)) {
+            Entry::Occupied(mut entry) => {
+                entry.get_mut().push_back((number, record));
+                entry.get().len() + 1
+            }
             Entry::Vacant(entry) => {
                 if chains.ready.is_empty() {
                     self.ready.push_back(partition);
                 }
-                chains.ready.push_back(*entry.key());
-                entry.insert(VecDeque::with_capacity(1))
+                chains.ready.push_back((*entry.key(), (number, record)));
+                entry.insert(VecDeque::new());
+                1
             }
-        };
-        records.push_back((number, record));
-        records.len()
+        }
     }
 
     pub(super) fn has_ready(&self) -> bool {
@@ -98,24 +111,23 @@ impl Queue {
         };
         let mut batch = Batch {
             partition,
-            records: Vec::new(),
+            records: Vec::with_capacity(wanted),
             bytes: 0,
-            numbers: Vec::new(),
-            chains: Vec::new(),
+            numbers: Vec::with_capacity(wanted),
+            chains: Vec::with_capacity(wanted),
         };
         while batch.records.len() < wanted
             && batch.bytes < BATCH_BYTES
-            && let Some(chain) = chains.ready.pop_front()
+            && let Some((chain, first)) = chains.ready.pop_front()
         {
             batch.chains.push(chain);
-            let records = chains.all.entry(chain).or_default();
+            batch.add(first);
+            let rest = chains.rest.entry(chain).or_default();
             while batch.records.len() < MAX_CHAIN
                 && batch.bytes < BATCH_BYTES
-                && let Some((number, record)) = records.pop_front()
+                && let Some(next) = rest.pop_front()
             {
-                batch.bytes += size(&record);
-                batch.numbers.push(number);
-                batch.records.push(record);
+                batch.add(next);
             }
         }
         if !chains.ready.is_empty() {
@@ -143,11 +155,12 @@ impl Queue {
         chains.records -= batch.records.len();
         let was_ready = !chains.ready.is_empty();
         for chain in batch.chains {
-            if chains.all.get(&chain).is_none_or(VecDeque::is_empty) {
-                chains.all.remove(&chain);
-            } else {
+            if let Some(mut rest) = chains.rest.remove(&chain)
+                && let Some(first) = rest.pop_front()
+            {
                 // At the front, because a flush takes as long as the longest chain.
-                chains.ready.push_front(chain);
+                chains.ready.push_front((chain, first));
+                chains.rest.insert(chain, rest);
             }
         }
         if chains.records == 0 {

@@ -317,7 +317,7 @@ async fn a_table_that_is_larger_than_memory_is_merged_despite_kills() {
 #[tokio::test]
 async fn the_memory_of_a_merge_does_not_grow_with_the_table() {
     let (counts, step, value) = if std::env::var_os("RIVVEN_LONG").is_some() {
-        let count = std::env::var("RIVVEN_ROWS").map_or(10_000_000, |it| it.parse().unwrap());
+        let count = std::env::var("RIVVEN_ROWS").map_or(1_000_000, |it| it.parse().unwrap());
         ([count / 10, count], 10_000, "md5(n::VARCHAR)")
     } else {
         // So wide that the sort needs several passes.

@@ -73,9 +73,11 @@ pub(crate) struct Rejection {
 /// A destination that keeps track of how far it has each partition.
 #[async_trait]
 pub(crate) trait Replica: Send + Sync {
+    /// Starts its background work, unless that runs already. The work ends when `context` stops.
+    fn start(&self, context: &Context);
+
     /// The offset at which to continue. It is before `committed` if the destination lacks records.
-    async fn resume(&self, context: &Context, partition: &Partition, committed: u64)
-    -> Result<u64>;
+    async fn resume(&self, partition: &Partition, committed: u64) -> Result<u64>;
 
     /// Shows a written batch to readers. It is called in the order of reading, and again after an error.
     async fn commit(&self, context: &Context, batch: &Batch) -> Result<()>;

@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
             subscription::offsets(broker, group, new, start, known).await?
         {
             let next = match self.replica {
-                Some(replica) => replica.resume(self.context, &partition, committed).await?,
+                Some(replica) => replica.resume(&partition, committed).await?,
                 None => committed,
             };
             if next < committed {

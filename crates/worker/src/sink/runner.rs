@@ -45,6 +45,10 @@ pub(crate) struct Sink {
 #[async_trait]
 impl Connector for Sink {
     async fn run(&self, context: &Context) -> Result<()> {
+        // Not with the reader's context, which a failed commit stops.
+        if let Some(replica) = self.destination.replica() {
+            replica.start(context);
+        }
         loop {
             // Reads and commits share one connection. On a new one the broker may have other records
             // at the same offsets, and a position or a late commit from before would skip them.

@@ -119,17 +119,15 @@ impl Tables {
 
 #[async_trait]
 impl Replica for Tables {
-    async fn resume(
-        &self,
-        context: &Context,
-        partition: &Partition,
-        committed: u64,
-    ) -> Result<u64> {
+    fn start(&self, context: &Context) {
         if self.catalog.status.set(context.status.clone()).is_ok()
             && let Some(merging) = self.merging
         {
             tokio::spawn(merging.run(self.catalog.clone(), context.clone()));
         }
+    }
+
+    async fn resume(&self, partition: &Partition, committed: u64) -> Result<u64> {
         let (folder, mut topics) = (self.root.child(&partition.topic)?, self.topics.lock().await);
         let topic = topics.entry(partition.topic.clone()).or_default();
         let next = match Ledger::read(&folder)

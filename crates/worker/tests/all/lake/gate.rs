@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 
 use crate::support::process::address;
 
@@ -17,7 +18,7 @@ struct State {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Gate(Arc<Mutex<State>>);
+pub(super) struct Gate(Arc<Mutex<State>>, Arc<Notify>);
 
 impl Gate {
     /// Becomes the endpoint of the sink.
@@ -47,7 +48,7 @@ impl Gate {
             // A client waits for each response, so a request begins with a read.
             while let count @ 1.. = requests.read(&mut buffer).await? {
                 if !self.passes(&buffer[..count]) {
-                    return std::future::pending().await;
+                    self.1.notified().await;
                 }
                 store.write_all(&buffer[..count]).await?;
             }
@@ -83,6 +84,12 @@ impl Gate {
 
     pub(super) fn held(&self) -> Option<String> {
         self.0.lock().unwrap().held.clone()
+    }
+
+    /// Also lets the held write pass.
+    pub(super) fn release(&self) {
+        self.open();
+        self.1.notify_waiters();
     }
 
     pub(super) fn open(&self) {

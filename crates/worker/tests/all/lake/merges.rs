@@ -159,6 +159,22 @@ async fn readers_get_the_whole_table_after_a_kill_at_each_write() {
 }
 
 #[tokio::test]
+async fn merges_continue_after_a_broker_restart_has_failed_a_commit() {
+    let mut pipeline = Pipeline::start("none").await;
+    let gate = Gate::before(&mut pipeline.sink).await;
+    pipeline.merge().await;
+    gate.close_at(".parquet", 0);
+    pipeline.publish(0, [films().insert(1, row(1, "a"))]).await;
+    until("the upload", async || gate.held()).await;
+    pipeline.broker.restart().await;
+    gate.release();
+    pipeline.store(0, [films().insert(2, row(2, "b"))]).await;
+    pipeline.lake.merged().await;
+    let merged = pipeline.lake.readers().pyarrow("films").await;
+    assert_eq!(values(merged), ["a", "b"]);
+}
+
+#[tokio::test]
 async fn a_failed_merge_is_a_warning_until_one_succeeds() {
     let mut pipeline = Pipeline::start("none").await;
     let gate = Gate::before(&mut pipeline.sink).await;

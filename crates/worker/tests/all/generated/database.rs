@@ -33,14 +33,16 @@ impl Database {
     }
 
     /// Returns a promoted standby with all changes so far. With `goes_on`, this server takes more.
-    pub(crate) async fn fork(&mut self, goes_on: bool) -> Self {
+    ///
+    /// Returns `None` if a replica cannot apply the log, which happens to MySQL with tables without a key.
+    pub(crate) async fn fork(&mut self, goes_on: bool) -> Option<Self> {
         match self {
             Self::Postgres(old) => {
                 let new = old.fork().await;
                 if goes_on {
                     old.restart().await;
                 }
-                Self::Postgres(new)
+                Some(Self::Postgres(new))
             }
             Self::Mysql(old) => {
                 let id = old
@@ -55,9 +57,12 @@ impl Database {
                 )
                 .await;
                 replicate(old, &new).await;
-                replicated(old, &new).await;
+                tokio::select! {
+                    () = replicated(old, &new) => {}
+                    () = new.process.logs("Can't find record") => return None,
+                }
                 new.sql("STOP REPLICA").await;
-                Self::Mysql(new)
+                Some(Self::Mysql(new))
             }
         }
     }
@@ -104,6 +109,10 @@ impl Database {
     pub(crate) async fn execute(&self, statements: &[String]) {
         for statement in statements {
             while let Some(error) = self.run(std::slice::from_ref(statement)).await.pop() {
+                // An earlier statement has set a table option with which no partition can be exchanged.
+                if error.contains("Non matching attribute") {
+                    break;
+                }
                 assert!(error.contains("eadlock"), "{statement:.300}: {error}");
             }
         }

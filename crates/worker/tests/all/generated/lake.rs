@@ -32,7 +32,11 @@ pub(crate) async fn differences(
             .filter(|it| is_comparable(it.1.0))
             .map(|it| it.0),
     );
-    let (wanted, mut all) = (database.rows(table, &columns).await, Vec::new());
+    let (mut wanted, mut all) = (database.rows(table, &columns).await, Vec::new());
+    // `INSERT IGNORE` can store a zero date, which the lake has only in `_rivven_unfit`.
+    for cell in wanted.iter_mut().flatten() {
+        cell.take_if(|text| text == "0000-00-00");
+    }
     for reader in ["view", "pyarrow", "polars"] {
         let found = match readers.read(reader, &stream).await {
             Ok(rows) => {

@@ -221,7 +221,9 @@ impl Run {
 
     async fn fail_over(&mut self, has_loss: bool) {
         println!("fail over; with a loss: {has_loss}");
-        let new = self.database.fork(has_loss).await;
+        let Some(new) = self.database.fork(has_loss).await else {
+            return println!("no failover, because the replica cannot apply the log");
+        };
         if has_loss {
             let lost = self.tables[0].insert(&mut self.rng, 40);
             self.database.execute(&[lost]).await;
@@ -291,8 +293,10 @@ impl Run {
             if code == 0 && differences.is_empty() {
                 return;
             }
+            let of_sink = self.worker.reports("out", |_| true).await;
             for index in 0..TABLES {
-                let mut stale = report["stale_tables"].as_array().into_iter().flatten();
+                let lists = [&report, &of_sink].map(|it| it["stale_tables"].as_array());
+                let mut stale = lists.into_iter().flatten().flatten();
                 if let Some(stale) = stale.find(|it| it["table"] == self.stream(index)) {
                     println!("reported: {stale}");
                     self.copy(index).await;

@@ -110,6 +110,11 @@ impl Baseline {
         }
     }
 
+    /// Whether this is the OID of the table, or of one of its partitions.
+    pub(crate) fn has_part(&self, oid: u32) -> bool {
+        self.oid == oid || self.parts.contains_key(&oid) || self.new_parts.contains_key(&oid)
+    }
+
     pub(crate) fn note_part(&mut self, oid: u32, position: Lsn) {
         if !self.parts.contains_key(&oid) {
             self.new_parts.entry(oid).or_insert(position);

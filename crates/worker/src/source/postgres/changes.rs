@@ -84,7 +84,9 @@ impl<'a> Changes<'a> {
         let partition = self.last_announced.take().filter(|it| is_row && *it != oid);
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
         let mut baselines = tables.baselines.iter();
-        if let Some((name, _)) = partition.and_then(|oid| baselines.find(|(_, it)| it.oid == oid)) {
+        if let Some((name, _)) =
+            partition.and_then(|part| baselines.find(|(_, it)| it.oid != oid && it.has_part(part)))
+        {
             tables.invalidate(
                 &name.clone(),
                 "it was written to as a partition of another table",

@@ -116,6 +116,23 @@ async fn only_ddl_that_changes_rows_causes_a_new_copy() {
 }
 
 #[tokio::test]
+async fn a_table_that_was_a_partition_for_a_moment_is_copied_again() {
+    let all = "CREATE PUBLICATION rivven_pub FOR ALL TABLES WITH (publish_via_partition_root)";
+    let cdc = Cdc::start(&(PLAIN.replace('@', "t") + &PARTS.replace('@', "u") + all)).await;
+    let _worker = cdc.worker(&json!(["t", "u"]), &json!({}));
+    for table in ["t", "u"] {
+        cdc.converges(table).await;
+        cdc.database.published().await;
+        cdc.database.sql(&format!(
+            "CREATE TABLE parent (LIKE {table} INCLUDING ALL) PARTITION BY LIST (id);
+            ALTER TABLE parent ATTACH PARTITION {table} DEFAULT; UPDATE {table} SET v = 'new';
+            ALTER TABLE parent DETACH PARTITION {table}; DROP TABLE parent"
+        ));
+        cdc.converges(table).await;
+    }
+}
+
+#[tokio::test]
 async fn a_changed_publication_causes_a_copy() {
     let cdc = Cdc::start(&PLAIN.replace('@', "t")).await;
     let (database, worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));

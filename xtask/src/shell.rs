@@ -129,6 +129,9 @@ exec nice -n 19 "$@""#;
         let (line, (output, theirs)) = (self.line(), std::io::pipe()?);
         let command = self
             .0
+            // Cargo's progress bar says how many crates are left. Anywhere else it would clutter a log.
+            .env("CARGO_TERM_PROGRESS_WHEN", "always")
+            .env("CARGO_TERM_PROGRESS_WIDTH", "100")
             .stdin(Stdio::null())
             .stdout(theirs.try_clone()?)
             .stderr(theirs);

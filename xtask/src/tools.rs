@@ -29,9 +29,6 @@ pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
 pub(crate) fn static_cargo() -> Run {
     program("cargo")
         .env("RUSTFLAGS", STATIC)
-        // The progress bar says how many crates are left.
-        .env("CARGO_TERM_PROGRESS_WHEN", "always")
-        .env("CARGO_TERM_PROGRESS_WIDTH", "100")
         .env("CARGO_TERM_COLOR", "never")
         // With huge pages for its allocator, the compiler needs about a tenth less time.
         .env("MALLOC_CONF", "thp:always,metadata_thp:always")

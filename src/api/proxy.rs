@@ -21,7 +21,7 @@ impl RivvenClusterSpec {
         })
     }
 
-    fn disables_proxy(&self) -> bool {
+    pub(crate) fn disables_proxy(&self) -> bool {
         self.sidecars.as_ref().is_some_and(|it| it.proxy_disabled)
     }
 

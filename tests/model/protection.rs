@@ -126,7 +126,7 @@ async fn the_proxy_stays_if_it_is_required_or_if_it_is_not_what_the_pod_waits_fo
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guaranteed_pod_of_latest_stays_guaranteed_and_its_owner_can_turn_the_proxy_off() {
+async fn a_guaranteed_pod_of_latest_stays_guaranteed_and_its_owner_can_turn_the_proxy_off_and_on() {
     let resources =
         json!({ "limits": { "cpu": "1", "memory": "1Gi" }, "requests": { "cpu": "1000m" } });
     let world: World =
@@ -152,6 +152,11 @@ async fn a_guaranteed_pod_of_latest_stays_guaranteed_and_its_owner_can_turn_the_
     change(&world, &json!({ "sidecars": { "proxyEnabled": false } }));
     restarted(&world, &before).await;
     assert_eq!(names(&world), WITHOUT_PROXY);
+
+    let before = pods(&world);
+    change(&world, &json!({ "sidecars": { "proxyDisabled": false } }));
+    restarted(&world, &before).await;
+    assert_eq!(names(&world), ALL);
 }
 
 #[tokio::test(start_paused = true)]

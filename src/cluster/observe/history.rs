@@ -145,6 +145,9 @@ impl History {
         let Some(accepted) = self.accepted.as_ref().filter(|_| runs) else {
             return with(Generation::NEWEST);
         };
+        // A missing proxy otherwise counts as left out, and would not return when the opt-out is removed.
+        let has_opted_out =
+            accepted.spec.disables_proxy() && accepted.generation >= Generation::PROTECTED;
         let kept = |generation| {
             let mut kept = with(generation);
             kept.omitted_because.clone_from(&accepted.omitted_because);
@@ -152,7 +155,7 @@ impl History {
             if revision.needs_check() {
                 kept.check_image.clone_from(&accepted.check_image);
             }
-            if revision.has_proxy() || revision.has_default_proxy() {
+            if (revision.has_proxy() || revision.has_default_proxy()) && !has_opted_out {
                 kept.proxy_image.clone_from(&accepted.proxy_image);
             }
             if revision.needs_trimmer() {

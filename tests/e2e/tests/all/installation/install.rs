@@ -122,15 +122,15 @@ async fn create_connect(
     }
     let mut bucket = spec["sinks"][0].take();
     bucket["config"] = json!({ "flush_interval_secs": 5 });
+    // The tables grow for as long as the test runs. The receiver shares a thread with the comparison, so
+    // it is too slow to take their copy row by row.
     let webhook = json!({
         "name": "webhook", "connector": "http", "topics": ["cdc.*"], "consumerGroup": "webhook",
-        "startOffset": "earliest", "httpSink": { "url": receiver },
+        "startOffset": "earliest", "httpSink": { "url": receiver, "batchSize": 100 },
     });
     spec["sinks"] = json!([bucket, webhook]);
     if volumes.is_some() {
         spec["affinity"] = nodes::affinity();
-        // The tables grow during the long outages, and the test's receiver is too slow to take their copy row by row.
-        spec["sinks"][1]["httpSink"]["batchSize"] = json!(100);
     }
     place.pipeline(CONNECT, "x", spec).await?;
     let ready = place.pipeline_reports(CONNECT, |status| status.phase == Some(Phase::Ready));

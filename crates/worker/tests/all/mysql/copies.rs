@@ -144,6 +144,27 @@ async fn invisible_commit(case: Case<'_>) {
     assert_eq!(case.history("t").await, "IuTI");
 }
 
+#[tokio::test]
+async fn copies_match_their_tables_on_mysql_after_ddl_that_commits_late() {
+    let broker = Broker::start().await;
+    let server = Mysql::start(Flavor::Mysql, &[]).await;
+    let case = Case::new(&broker, &server, "late").await;
+    let worker = case.capture(TABLE).await;
+    let setup = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
+        SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
+    let mut admin = case.session(setup).await;
+    let watch = async {
+        // The source has read the columns by then, which needs no lock.
+        let waiting = "SELECT info FROM information_schema.processlist
+            WHERE state = 'Waiting for table metadata lock'";
+        until("a lock wait", async || server.rows(waiting).await.pop()).await;
+        let commit = "SET GLOBAL rpl_semi_sync_source_enabled = OFF";
+        admin.query_drop(commit).await.unwrap();
+    };
+    tokio::join!(case.sql("ALTER TABLE t ADD added int DEFAULT 7"), watch);
+    case.assert_equal(&worker, "t").await;
+}
+
 /// A long query on another table, or an `ALTER` that waits for a transaction, delays only that table.
 async fn locks(case: Case<'_>) {
     case.sql(&format!(

@@ -100,6 +100,9 @@ impl Catalog {
             if !matches!(kind.as_str(), "BASE TABLE" | "SYSTEM VERSIONED") {
                 return Ok(());
             }
+            // MySQL logs DDL before it commits it. This waits for the table's lock, so it must come first:
+            // `information_schema` does not wait, and would return the old columns and key.
+            self.read_references(connection, name).await?;
             let is_versioned = kind == "SYSTEM VERSIONED";
             let Some(mut table) = Captured::load(connection, server, rule, is_versioned).await?
             else {
@@ -110,10 +113,10 @@ impl Catalog {
                 table.checked = old.map(|old| old.checked).unwrap_or_default();
             }
             self.tables.insert(table.rule.name(), table);
-        } else if !self.references.contains_key(name) {
-            return Ok(());
+        } else if self.references.contains_key(name) {
+            self.read_references(connection, name).await?;
         }
-        self.read_references(connection, name).await
+        Ok(())
     }
 
     /// Reads the foreign keys of a table, and of the parents that are not known yet.

@@ -166,14 +166,6 @@ impl Copier {
     }
 
     async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome> {
-        // MySQL logs DDL before it commits it. With the old columns, a copy would erase a new one's values.
-        if stream.output.notes.redefined.contains(name) {
-            if !stream.settle(&mut self.connection).await? {
-                return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
-            }
-            refresh(&mut stream.output, name).await?;
-            stream.output.notes.redefined.remove(name);
-        }
         let output = &mut stream.output;
         if output
             .catalog

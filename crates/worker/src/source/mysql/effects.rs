@@ -149,10 +149,8 @@ impl Output<'_> {
             )
             .await?;
             let Some(new) = self.catalog.tables.get(&table) else {
-                self.notes.redefined.remove(&table);
                 continue;
             };
-            self.notes.redefined.insert(table.clone());
             // Without a primary key, a unique index serves as one. After a restart the catalog has
             // the new key already, while the cursor of a copy may still be of the old one.
             let pending = self.progress.state.copies.pending.get(&table);

@@ -46,8 +46,6 @@ pub(super) struct Output<'a> {
 pub(super) struct Notes {
     /// The tables whose copy needs no `truncate`, because all their published records are still correct.
     pub(super) clean: HashSet<String>,
-    /// The tables whose definition was read when the log had their DDL, which may not have been visible yet.
-    pub(super) redefined: HashSet<String>,
     pub(super) window: Option<Window>,
     /// The table that was last copied from, and what its copy waits for.
     pub(super) current: (String, Option<String>),

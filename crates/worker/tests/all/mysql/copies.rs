@@ -154,7 +154,7 @@ async fn copies_match_their_tables_on_mysql_after_ddl_that_commits_late() {
         SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
     let mut admin = case.session(setup).await;
     let watch = async {
-        // The source has read the columns by then, which needs no lock.
+        // The DDL commits only after the source has begun to read the definition.
         let waiting = "SELECT info FROM information_schema.processlist
             WHERE state = 'Waiting for table metadata lock'";
         until("a lock wait", async || server.rows(waiting).await.pop()).await;

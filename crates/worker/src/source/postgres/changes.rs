@@ -33,12 +33,20 @@ struct Streamed {
     table: Table,
 }
 
+/// A table whose rows come from its partitions.
+struct Partitioned {
+    announced_at: Lsn,
+    /// A later survey has not found it among the captured tables, whatever its announced name is.
+    is_ignored: bool,
+}
+
 pub(crate) struct Changes<'a> {
     selection: &'a Selection,
     session: Lazy,
     /// The last announcement of each table.
     announced: HashMap<u32, Relation>,
     last_announced: Option<u32>,
+    partitioned: HashMap<u32, Partitioned>,
     /// `None` for a table that is published but not selected.
     streamed: HashMap<u32, Option<Streamed>>,
 }
@@ -50,6 +58,7 @@ impl<'a> Changes<'a> {
             session: Lazy::default(),
             announced: HashMap::new(),
             last_announced: None,
+            partitioned: HashMap::new(),
             streamed: HashMap::new(),
         }
     }
@@ -57,7 +66,35 @@ impl<'a> Changes<'a> {
     pub(crate) fn announce(&mut self, relation: Relation) {
         self.last_announced = Some(relation.oid);
         self.streamed.remove(&relation.oid);
+        if let Some(table) = self.partitioned.get_mut(&relation.oid) {
+            table.is_ignored = false;
+        }
         self.announced.insert(relation.oid, relation);
+    }
+
+    /// Takes the names of partitioned tables from the survey that began at `surveyed`. PostgreSQL
+    /// does not announce their new name or schema, so their changes keep arriving under the old one.
+    pub(crate) fn update_names(&mut self, surveyed: Lsn, tables: &mut Tables<'_>) {
+        for (oid, table) in &mut self.partitioned {
+            let relation = self.announced.get_mut(oid);
+            let Some(relation) = relation.filter(|_| table.announced_at < surveyed) else {
+                continue;
+            };
+            let mut captured = tables.captured.iter();
+            let Some((name, captured)) = captured.find(|(_, it)| it.description.oid == *oid) else {
+                table.is_ignored = true;
+                self.streamed.remove(oid);
+                continue;
+            };
+            let current = &captured.description;
+            let is_renamed = relation.schema != current.schema || relation.name != current.name;
+            if std::mem::take(&mut table.is_ignored) || is_renamed {
+                relation.schema.clone_from(&current.schema);
+                relation.name.clone_from(&current.name);
+                self.streamed.remove(oid);
+                tables.invalidate(&name.clone(), "it was written to under another name");
+            }
+        }
     }
 
     /// Makes the next change of each table look for its rule again.
@@ -82,6 +119,13 @@ impl<'a> Changes<'a> {
         }
         // A partition is announced right before its first row, which has the OID of its parent.
         let partition = self.last_announced.take().filter(|it| is_row && *it != oid);
+        if partition.is_some() {
+            let table = Partitioned {
+                announced_at: position,
+                is_ignored: false,
+            };
+            self.partitioned.insert(oid, table);
+        }
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
         let mut baselines = tables.baselines.iter();
         if let Some((name, _)) =
@@ -108,6 +152,10 @@ impl<'a> Changes<'a> {
         position: Lsn,
         tables: &mut Tables<'_>,
     ) -> Result<Option<Streamed>> {
+        let partitioned = self.partitioned.get(&relation.oid);
+        if partitioned.is_some_and(|it| it.is_ignored) {
+            return Ok(None);
+        }
         let (config, name) = (
             tables.config,
             format!("{}.{}", relation.schema, relation.name),

@@ -149,8 +149,9 @@ impl Stream<'_> {
     async fn between_transactions(&mut self) -> Result<bool> {
         let pushed = self.tables.progress.pushed;
         if let Some(survey) = self.survey.take_if(|survey| pushed >= survey.between.1) {
-            let rules = self.tables.inherited_rules();
+            let (rules, surveyed) = (self.tables.inherited_rules(), survey.between.0);
             self.tables.apply(survey);
+            self.changes.update_names(surveyed, &mut self.tables);
             if rules != self.tables.inherited_rules() {
                 self.changes.forget_rules();
             }

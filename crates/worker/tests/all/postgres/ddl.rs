@@ -133,6 +133,30 @@ async fn a_table_that_was_a_partition_for_a_moment_is_copied_again() {
 }
 
 #[tokio::test]
+async fn changes_of_a_partitioned_table_follow_its_new_name() {
+    let all = "CREATE SCHEMA other;
+        CREATE PUBLICATION rivven_pub FOR ALL TABLES WITH (publish_via_partition_root)";
+    let cdc = Cdc::start(&(PARTS.replace('@', "t") + &PARTS.replace('@', "u") + all)).await;
+    let _worker = cdc.worker(&json!(["t"]), &json!({}));
+    cdc.converges("t").await;
+    let away = "ALTER TABLE t RENAME TO x; UPDATE x SET v = 'x'; ALTER TABLE x RENAME TO t";
+    let swap = "ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u";
+    // After `ANALYZE`, the next change announces the table again.
+    let moved = "ALTER TABLE t SET SCHEMA other; ANALYZE other.t; UPDATE other.t SET v = 'x';
+        ALTER TABLE other.t SET SCHEMA public";
+    for (round, statements) in [away, swap, swap, moved].into_iter().enumerate() {
+        cdc.database.sql(statements);
+        cdc.converges("t").await;
+        cdc.database.published().await;
+        cdc.database.sql(&format!(
+            "UPDATE t SET v = 't{round}'; UPDATE u SET v = 'u{round}'"
+        ));
+        cdc.database.published().await;
+        cdc.converges("t").await;
+    }
+}
+
+#[tokio::test]
 async fn a_changed_publication_causes_a_copy() {
     let cdc = Cdc::start(&PLAIN.replace('@', "t")).await;
     let (database, worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));

@@ -114,7 +114,8 @@ impl Stream<'_> {
         loop {
             let is_ready = self.transaction.is_none() && self.between_transactions().await?;
             // Each report also requests the server's position, for which surveys and chunks wait.
-            if self.transaction.is_some() || self.survey.is_some() || self.copier.is_busy() {
+            let needs_position = self.survey.is_some() || self.copier.is_busy();
+            if self.transaction.is_some() || needs_position {
                 due = due.min(Instant::now() + LINGER);
             }
             if timer.deadline() != due {
@@ -127,7 +128,9 @@ impl Stream<'_> {
                 () = &mut timer => {
                     if self.publisher.is_busy() {
                         due = Instant::now() + LINGER;
-                        self.feedback.send(None).await?;
+                        if needs_position {
+                            self.feedback.send(None).await?;
+                        }
                         continue;
                     }
                     self.flush().await?;

@@ -208,7 +208,7 @@ impl Publisher {
             has_room(&state) && !state.is_paused
         };
         if !has_room {
-            self.wait(self::has_room).await?;
+            self.wait(should_refill).await?;
         }
         if self
             .marks
@@ -319,8 +319,19 @@ fn is_empty(state: &State) -> bool {
 }
 
 fn has_room(state: &State) -> bool {
+    is_below_percent(state, 100)
+}
+
+/// While every connection has work, the source reads in bursts. A few rows after each response would
+/// cost more processor time, also in the database.
+fn should_refill(state: &State) -> bool {
+    is_below_percent(state, if state.is_saturated { 80 } else { 100 })
+}
+
+fn is_below_percent(state: &State, percent: usize) -> bool {
     let records = BUFFER_RECORDS.max(RECORDS_PER_REQUEST * state.in_flight);
-    state.queue.records < records && state.queue.bytes < BUFFER_BYTES
+    state.queue.records < records * percent / 100
+        && state.queue.bytes < BUFFER_BYTES * percent / 100
 }
 
 fn note_receipts(state: &mut State, marks: Option<&mut Marks>) {

@@ -28,7 +28,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [model, broker, worker, databases, cluster, serial, soak, machines, image]
+        suite: [model, broker, worker, statements, databases, cluster, serial, soak, machines, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

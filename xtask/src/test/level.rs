@@ -84,9 +84,9 @@ pub(super) fn includes(program: &Test, name: &str) -> bool {
             .any(names_it)
 }
 
-/// Returns the tests of a program that this level runs and whose name contains one of `filters`.
-pub(super) fn names(program: &Test, filters: &[&str]) -> Result<Vec<String>> {
-    let mut names = program.names(&filters.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+/// Returns the tests of a program that this level runs.
+pub(super) fn names(program: &Test) -> Result<Vec<String>> {
+    let mut names = program.names(&[])?;
     names.retain(|name| includes(program, name));
     Ok(names)
 }

@@ -219,14 +219,12 @@ pub(super) fn run_all<'a>(
 ) -> Result<Tally> {
     let mut tally = Tally::default();
     for test in tests {
-        tally = tally + run_matching(test, &[], run(test), show)?;
+        tally = tally + run_named(test, level::names(test)?, run(test), show)?;
     }
     Ok(tally)
 }
 
-/// Runs the tests of this level whose name contains one of `filters`, or all of this level.
-pub(super) fn run_matching(test: &Test, filters: &[&str], run: Run, show: Show) -> Result<Tally> {
-    let names = level::names(test, filters)?;
+pub(super) fn run_named(test: &Test, names: Vec<String>, run: Run, show: Show) -> Result<Tally> {
     if names.is_empty() {
         return Ok(Tally::default());
     }

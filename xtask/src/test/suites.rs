@@ -1,5 +1,7 @@
 //! The long tests, in suites that run independently of each other.
 
+use std::convert::identity;
+
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
@@ -9,8 +11,11 @@ use super::tally::{ONE, Show, Tally, count};
 use super::{level, optional, systems};
 use crate::checkout::{self, Test};
 use crate::kubernetes::Release;
-use crate::shell::program;
+use crate::shell::{Run, program};
 use crate::{debian, guards, tools};
+
+/// The worker's tests that make up the suite `statements`.
+const GENERATED: &str = "generated::";
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub(crate) enum Suite {
@@ -20,6 +25,8 @@ pub(crate) enum Suite {
     Broker,
     /// The worker's campaigns, and its sinks on real servers.
     Worker,
+    /// Generated statements, DDL and failovers on each database, compared with topic and lake.
+    Statements,
     /// The sources on the newest PostgreSQL and MariaDB.
     Databases,
     /// The end-to-end tests that run side by side, with their fault campaigns.
@@ -51,7 +58,18 @@ impl Suite {
                 ],
             ),
             Self::Broker => (&[parts::BROKER], &[]),
-            Self::Worker => (&[parts::WORKER], &[]),
+            Self::Worker => (
+                &[],
+                &[(parts::WORKER, |show| {
+                    worker(|name| !name.starts_with(GENERATED), identity, show)
+                })],
+            ),
+            Self::Statements => (
+                &[],
+                &[("generated statements", |show| {
+                    worker(|name| name.starts_with(GENERATED), identity, show)
+                })],
+            ),
             Self::Databases => (
                 &[],
                 &[
@@ -165,25 +183,50 @@ fn on_new_cluster(tests: impl FnOnce() -> Result<Tally>) -> Result<Tally> {
     tally.and_then(|tally| removed.map(|()| tally))
 }
 
-fn newest_postgres(show: Show) -> Result<Tally> {
+/// Runs some of the worker's tests. They wait much, so more run at a time than there are cores.
+fn worker(
+    is_selected: fn(&str) -> bool,
+    configure: impl FnOnce(Run) -> Run,
+    show: Show,
+) -> Result<Tally> {
     parts::install_for_worker()?;
+    let test = parts::worker_tests()?;
+    let mut names = level::names(test)?;
+    names.retain(|name| is_selected(name));
+    let run = configure(test.run().env("RUST_TEST_THREADS", "4"));
+    parts::run_named(test, names, run, show)
+}
+
+/// The suite `statements` runs all seeds. An even one publishes all tables, which allows more DDL.
+fn with_one_seed(run: Run) -> Run {
+    run.env("PROPTEST_RNG_SEED", "2")
+}
+
+fn newest_postgres(show: Show) -> Result<Tally> {
     if !optional::NEWEST_POSTGRES.is_available() {
         return Ok(Tally::default());
     }
-    let test = parts::worker_tests()?;
-    let run = test
-        .run()
-        .env("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
-    parts::run_matching(test, &["postgres", "losses::"], run, show)
+    let programs = tools::newest_postgres()?.join("bin");
+    worker(
+        |name| name.contains("postgres") || name.contains("losses::"),
+        |run| with_one_seed(run).env("RIVVEN_POSTGRES", programs),
+        show,
+    )
 }
 
 fn newest_mariadb(show: Show) -> Result<Tally> {
-    parts::install_for_worker()?;
-    let test = parts::worker_tests()?;
-    let run = test
-        .run()
-        .env("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
-    parts::run_matching(test, &["mysql", "mariadb"], run, show)
+    let root = tools::newest_mariadb()?.join("usr");
+    let uses_mariadb = |name: &str| {
+        let mut mysql_only = optional::MYSQL.tests.iter();
+        (name.contains("mysql") || name.contains("mariadb"))
+            && !mysql_only.any(|(_, start)| name.starts_with(start))
+    };
+    let configure = |run| {
+        with_one_seed(run)
+            .env("RIVVEN_MARIADB", root)
+            .env("RIVVEN_WITHOUT_MYSQL", "1")
+    };
+    worker(uses_mariadb, configure, show)
 }
 
 fn bounds_without_cluster(show: Show) -> Result<Tally> {

@@ -446,11 +446,7 @@ async fn writers_pass_a_waiting_read_lock(case: Case<'_>) {
 async fn a_large_copy_runs_in_bounded_memory_without_blocking_statements() {
     let count = if is_long() { 1_000_000 } else { 1500 };
     for flavor in flavors(Flavor::Mariadb) {
-        let broker = if is_long() {
-            Broker::start_alone().await
-        } else {
-            Broker::start().await
-        };
+        let broker = Broker::start_alone().await;
         let server = Mysql::start(flavor, &[]).await;
         let case = Case::new(&broker, &server, "large").await;
         let rows = format!("SELECT n, 0, REPEAT('x', 200) FROM {}", numbers(count));

@@ -7,7 +7,7 @@ use std::process::Command;
 use bytes::Bytes;
 use rivven_protocol::{MessageData, Request, Response, WireFormat};
 use rivven_test_support::servers::Released;
-use rivven_test_support::wire;
+use rivven_test_support::{bounds, wire};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -44,9 +44,9 @@ impl Broker {
         Self::with_permits(1).await
     }
 
-    /// Starts a broker, and keeps other tests from running until it is dropped.
+    /// Starts a broker. With exact bounds, it keeps other tests from running until it is dropped.
     pub(crate) async fn start_alone() -> Self {
-        Self::with_permits(MAX_TESTS).await
+        Self::with_permits(bounds::limit(MAX_TESTS, 1)).await
     }
 
     /// Starts a broker whose syncs take time. `/tmp` can be in memory, so its data is in `/var/tmp`.

@@ -183,7 +183,7 @@ fn on_new_cluster(tests: impl FnOnce() -> Result<Tally>) -> Result<Tally> {
     tally.and_then(|tally| removed.map(|()| tally))
 }
 
-/// Runs some of the worker's tests. They wait much, so more run at a time than there are cores.
+/// Runs some of the worker's tests. They mostly wait, so more run at a time than there are cores.
 fn worker(
     is_selected: fn(&str) -> bool,
     configure: impl FnOnce(Run) -> Run,

@@ -19,6 +19,7 @@ use crate::source::table::{Cell, Change, Table};
 
 pub(crate) const OUT_OF_ORDER: &str =
     "PostgreSQL sent a change without its table or transaction: report this bug";
+const OTHER_NAME: &str = "it was written to under another name";
 
 pub(crate) struct Transaction {
     pub(crate) origin: Origin,
@@ -63,11 +64,19 @@ impl<'a> Changes<'a> {
         }
     }
 
-    pub(crate) fn announce(&mut self, relation: Relation) {
+    pub(crate) fn announce(&mut self, relation: Relation, tables: &mut Tables<'_>) {
         self.last_announced = Some(relation.oid);
         self.streamed.remove(&relation.oid);
         if let Some(table) = self.partitioned.get_mut(&relation.oid) {
             table.is_ignored = false;
+            // The next survey would find the right name, and miss the changes under the old one.
+            let old = self.announced.get(&relation.oid);
+            let name = format!("{}.{}", relation.schema, relation.name);
+            if old.is_some_and(|old| old.schema != relation.schema || old.name != relation.name)
+                && tables.baselines.contains_key(&name)
+            {
+                tables.invalidate(&name, OTHER_NAME);
+            }
         }
         self.announced.insert(relation.oid, relation);
     }
@@ -92,7 +101,7 @@ impl<'a> Changes<'a> {
                 relation.schema.clone_from(&current.schema);
                 relation.name.clone_from(&current.name);
                 self.streamed.remove(oid);
-                tables.invalidate(&name.clone(), "it was written to under another name");
+                tables.invalidate(&name.clone(), OTHER_NAME);
             }
         }
     }

@@ -254,7 +254,7 @@ impl Stream<'_> {
                     tables.progress.current.state.position = Some(end);
                 }
             }
-            Message::Relation(relation) => self.changes.announce(relation),
+            Message::Relation(relation) => self.changes.announce(relation, tables),
             Message::TooLarge { oid } => {
                 let transaction = self.transaction.as_ref().context(OUT_OF_ORDER)?;
                 self.changes

@@ -141,8 +141,9 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
     cdc.converges("t").await;
     let away = "ALTER TABLE t RENAME TO x; UPDATE x SET v = 'x'; ALTER TABLE x RENAME TO t";
     let swap = "ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u";
-    // After `ANALYZE`, the next change announces the table again.
-    let moved = "ALTER TABLE t SET SCHEMA other; ANALYZE other.t; UPDATE other.t SET v = 'x';
+    // After DDL on a partition, the next change announces the table again.
+    let moved =
+        "BEGIN; ALTER TABLE t_0 RESET (fillfactor); COMMIT; ALTER TABLE t SET SCHEMA other; UPDATE other.t SET v = 'x';
         ALTER TABLE other.t SET SCHEMA public";
     for (round, statements) in [away, swap, swap, moved].into_iter().enumerate() {
         cdc.database.sql(statements);
@@ -152,6 +153,15 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
             "UPDATE t SET v = 't{round}'; UPDATE u SET v = 'u{round}'"
         ));
         cdc.database.published().await;
+        cdc.converges("t").await;
+    }
+    // The name is announced again before the next survey. That is a race, so it is tried several times.
+    for _ in 0..4 {
+        cdc.database.sql("ALTER TABLE t_0 RESET (fillfactor)");
+        cdc.database.sql(away);
+        cdc.converges("t").await;
+        cdc.database
+            .sql("UPDATE t SET v = 'y' WHERE id = 8; ALTER TABLE t_0 RESET (fillfactor); UPDATE t SET v = 'y' WHERE id = 9");
         cdc.converges("t").await;
     }
 }

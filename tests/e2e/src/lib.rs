@@ -48,6 +48,13 @@ pub async fn client() -> Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
+/// `spec.sidecars` for tests with dozens of clusters. With the default CPU requests, a node of two cores
+/// can schedule only about 30 brokers.
+pub fn small_sidecars() -> Value {
+    let small = json!({ "resources": { "requests": { "cpu": "1m" } } });
+    json!({ "tlsProxy": small, "walTrimmer": small })
+}
+
 /// A test's own namespace, which enforces the `restricted` Pod Security Standard.
 pub struct Place {
     /// The Kubernetes API client.

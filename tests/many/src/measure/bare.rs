@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use kube::api::{DynamicObject, ListParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, ResourceExt};
-use rivven_e2e::Place;
+use rivven_e2e::{Place, small_sidecars};
 use rivven_operator::api::Phase;
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ const KINDS: [(&str, &str); 6] = [
 /// Returns the spec of the measured clusters. Their volumes are folders, because setting up hundreds of
 /// loop devices would dominate the measured time.
 pub fn spec() -> Value {
-    json!({ "storage": { "storageClassName": "rivven-folder" } })
+    json!({ "storage": { "storageClassName": "rivven-folder" }, "sidecars": small_sidecars() })
 }
 
 pub struct Objects {

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::ResourceExt;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use rivven_e2e::objects::Kind;
-use rivven_e2e::{Place, audit::Mark, operator, wait};
+use rivven_e2e::{Place, audit::Mark, operator, small_sidecars, wait};
 use rivven_operator::api::{Phase, RivvenCluster, RivvenConnect};
 use rivven_test_support::bounds;
 use serde_json::{Value, json};
@@ -63,7 +63,8 @@ async fn idle_clusters_cause_no_requests_and_stay_responsive() -> Result<()> {
 
 async fn make(place: &Place, which: Range<usize>) -> Result<()> {
     for n in which.clone() {
-        place.cluster(&format!("c{n}"), json!({})).await?;
+        let spec = json!({ "sidecars": small_sidecars() });
+        place.cluster(&format!("c{n}"), spec).await?;
     }
     for n in which {
         place.cluster_is(&format!("c{n}"), Phase::Ready).await?;

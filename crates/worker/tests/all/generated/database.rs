@@ -105,6 +105,27 @@ impl Database {
         }
     }
 
+    /// Returns the paths and the contents of the files that `IMPORT TABLESPACE` needs.
+    pub(crate) async fn export(&self, table: &str) -> [(String, Vec<u8>); 2] {
+        let Self::Mysql(server) = self else {
+            panic!("PostgreSQL cannot export a table's files")
+        };
+        let mut session = server.connect().await;
+        let folder: Option<String> = session.query_first("SELECT @@datadir").await.unwrap();
+        let (folder, flush) = (
+            folder.unwrap(),
+            format!("FLUSH TABLES shop.{table} FOR EXPORT"),
+        );
+        session.query_drop(flush).await.unwrap();
+        let files = ["ibd", "cfg"].map(|extension| {
+            let path = format!("{folder}/shop/{table}.{extension}");
+            let content = std::fs::read(&path).unwrap();
+            (path, content)
+        });
+        session.disconnect().await.unwrap();
+        files
+    }
+
     /// Repeats a statement that lost a deadlock.
     pub(crate) async fn execute(&self, statements: &[String]) {
         for statement in statements {

@@ -33,6 +33,7 @@ ALTER TABLE ^ SET (fillfactor = 50), SET TABLESPACE pg_default, SET WITHOUT OIDS
 CREATE TABLE parent (); ~ INHERIT parent; !; ~ NO INHERIT parent; DROP TABLE parent
 CREATE TABLE parent (LIKE @) PARTITION BY LIST (id); ALTER TABLE parent ATTACH PARTITION @ DEFAULT; !; ALTER TABLE parent DETACH PARTITION @; DROP TABLE parent
 ~ DETACH PARTITION ^ CONCURRENTLY; ~ DETACH PARTITION ^ FINALIZE; ~ ATTACH PARTITION ^ FOR VALUES FROM (0) TO (150)
+CALL create_type_like('@'); ~ OF typed; ALTER TYPE typed ADD ATTRIBUTE z int CASCADE; !; ALTER TYPE typed DROP ATTRIBUTE z CASCADE; ~ NOT OF; DROP TYPE typed
 ~ OWNER TO pg_monitor; !; ~ OWNER TO CURRENT_USER";
 
 const MYSQL_AND_MARIADB: &str = "
@@ -70,8 +71,15 @@ ALTER ONLINE TABLE IF EXISTS @ WAIT 9 ADD INDEX IF NOT EXISTS i (id); ~ ALTER IN
 ~ ADD y date DEFAULT '2026-01-01', ADD z date DEFAULT '2026-01-02', ADD PERIOD FOR p (y, z); !; ~ DROP PERIOD FOR p, DROP y, DROP z
 ~ CONVERT PARTITION ^ TO TABLE away; DROP TABLE away; ~ REMOVE PARTITIONING";
 
-pub(crate) const POSTGRES_SETUP: &str =
-    "CREATE SCHEMA elsewhere; CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler";
+pub(crate) const POSTGRES_SETUP: &str = "
+CREATE SCHEMA elsewhere;
+CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler;
+CREATE PROCEDURE create_type_like(model regclass) LANGUAGE plpgsql AS $$ BEGIN
+    EXECUTE (SELECT format('CREATE TYPE typed AS (%s)', string_agg(format('%I %s %s', attname,
+            format_type(atttypid, atttypmod), 'COLLATE ' || nullif(attcollation, 0)::regcollation),
+            ',' ORDER BY attnum))
+        FROM pg_attribute WHERE attrelid = model AND attnum > 0 AND NOT attisdropped);
+END $$";
 
 /// All forms in a random order.
 pub(crate) fn shuffled(rng: &mut Rng, engine: Engine) -> Vec<&'static str> {

@@ -72,6 +72,9 @@ async fn campaign(engine: Engine) {
             }
         }
         run.check().await;
+        if engine != Engine::Postgres {
+            run.import_tablespace().await;
+        }
     }
 }
 
@@ -197,26 +200,53 @@ impl Run {
     }
 
     async fn alter(&mut self, index: usize) {
-        let (engine, name) = (self.tables[index].engine, self.tables[index].name.clone());
         if self.forms.is_empty() {
-            self.forms = grammar::shuffled(&mut self.rng, engine);
+            self.forms = grammar::shuffled(&mut self.rng, self.tables[index].engine);
         }
-        let (form, table) = (self.forms.pop().unwrap(), &mut self.tables[index]);
-        if grammar::needs_partitions(form) && table.partitions.is_none() {
-            while table.partitions.is_none() {
-                *table = Table::random(&mut self.rng, engine, &name, index == MASKED);
-            }
-            let rows = vec![table.insert(&mut self.rng, ddl::ROWS)];
-            let statements = [vec![format!("DROP TABLE {name}")], table.create(), rows].concat();
-            log(&statements);
-            self.database.execute(&statements).await;
-            self.check().await;
+        let form = self.forms.pop().unwrap();
+        if grammar::needs_partitions(form) && self.tables[index].partitions.is_none() {
+            self.recreate(index, true).await;
         }
         let statements = grammar::statements(&mut self.rng, form, &mut self.tables[index]);
         log(&statements);
         for error in self.database.run(&statements).await {
             println!("refused: {error}");
         }
+    }
+
+    async fn recreate(&mut self, index: usize, is_partitioned: bool) {
+        let table = &mut self.tables[index];
+        let (engine, name) = (table.engine, table.name.clone());
+        loop {
+            *table = Table::random(&mut self.rng, engine, &name, index == MASKED);
+            if table.partitions.is_some() == is_partitioned {
+                break;
+            }
+        }
+        let rows = vec![table.insert(&mut self.rng, ddl::ROWS)];
+        let statements = [vec![format!("DROP TABLE {name}")], table.create(), rows].concat();
+        log(&statements);
+        self.database.execute(&statements).await;
+        self.check().await;
+    }
+
+    /// Takes a table back to an earlier file. This comes after all failovers, because a replica lacks the file.
+    async fn import_tablespace(&mut self) {
+        // MariaDB cannot import a partitioned table.
+        self.recreate(0, false).await;
+        let name = self.tables[0].name.clone();
+        let files = self.database.export(&name).await;
+        let delete = format!("DELETE FROM {name} WHERE id % 3 = 0");
+        self.database.execute(&[delete]).await;
+        self.check().await;
+        let alter = |what| [format!("ALTER TABLE {name} {what} TABLESPACE")];
+        log(&[alter("DISCARD"), alter("IMPORT")].concat());
+        self.database.execute(&alter("DISCARD")).await;
+        for (path, content) in files {
+            std::fs::write(path, content).unwrap();
+        }
+        self.database.execute(&alter("IMPORT")).await;
+        self.check().await;
     }
 
     async fn fail_over(&mut self, has_loss: bool) {

@@ -19,7 +19,6 @@ use crate::source::table::{Cell, Change, Table};
 
 pub(crate) const OUT_OF_ORDER: &str =
     "PostgreSQL sent a change without its table or transaction: report this bug";
-const OTHER_NAME: &str = "it was written to under another name";
 
 pub(crate) struct Transaction {
     pub(crate) origin: Origin,
@@ -75,7 +74,7 @@ impl<'a> Changes<'a> {
             if old.is_some_and(|old| old.schema != relation.schema || old.name != relation.name)
                 && tables.baselines.contains_key(&name)
             {
-                tables.invalidate(&name, OTHER_NAME);
+                tables.invalidate_misnamed(&name);
             }
         }
         self.announced.insert(relation.oid, relation);
@@ -101,8 +100,19 @@ impl<'a> Changes<'a> {
                 relation.schema.clone_from(&current.schema);
                 relation.name.clone_from(&current.name);
                 self.streamed.remove(oid);
-                tables.invalidate(&name.clone(), OTHER_NAME);
+                tables.invalidate_misnamed(&name.clone());
             }
+        }
+        // A name that was announced during the survey may still be wrong.
+        tables.progress.current.state.misnamed.clear();
+        for (oid, _) in self.partitioned.iter().filter(|(_, it)| !it.is_ignored) {
+            self.check_name(*oid, tables);
+        }
+    }
+
+    fn check_name(&self, oid: u32, tables: &mut Tables<'_>) {
+        if let Some(relation) = self.announced.get(&oid) {
+            tables.note_misnamed(oid, &format!("{}.{}", relation.schema, relation.name));
         }
     }
 
@@ -134,6 +144,7 @@ impl<'a> Changes<'a> {
                 is_ignored: false,
             };
             self.partitioned.insert(oid, table);
+            self.check_name(oid, tables);
         }
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
         let mut baselines = tables.baselines.iter();

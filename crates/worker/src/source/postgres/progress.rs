@@ -41,6 +41,10 @@ pub(crate) struct State {
     /// has read rows ahead of the stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shown: Option<Lsn>,
+    /// The tables for which the stream has a wrong name, so that they lack changes or get foreign ones.
+    /// A new stream has the right names, and could not find that out.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) misnamed: BTreeSet<String>,
 }
 
 /// The state that is kept when the source restarts within the process.

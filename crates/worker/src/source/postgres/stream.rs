@@ -162,6 +162,7 @@ impl Stream<'_> {
                 .clear_former_heirs(&mut self.tables, self.publisher)
                 .await?;
             self.is_surveyed = true;
+            self.tables.repeated.clear();
             self.copier.report(&self.tables);
         }
         Ok(self.is_surveyed && self.copier.step(&mut self.tables, self.publisher).await?)

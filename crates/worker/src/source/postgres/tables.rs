@@ -31,6 +31,8 @@ pub(crate) struct Tables<'a> {
     pub(crate) restarted: BTreeSet<String>,
     /// Names and topics of the tables whose rows have left a captured parent. The copier clears this list.
     pub(crate) former_heirs: Vec<(String, String)>,
+    /// Tables with records after the checkpoint at the start. The stream clears this set when it has caught up.
+    pub(crate) repeated: BTreeSet<String>,
     /// Problems that a copy would not repair and that the user must fix, by table.
     problems: BTreeMap<String, String>,
     warnings: BTreeSet<String>,
@@ -51,6 +53,7 @@ impl<'a> Tables<'a> {
         Self {
             context,
             config,
+            repeated: progress.store.tail.positions.keys().cloned().collect(),
             progress,
             captured: BTreeMap::new(),
             baselines,
@@ -87,6 +90,9 @@ impl<'a> Tables<'a> {
         }
         let tables = survey.tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
+        for name in std::mem::take(&mut self.progress.current.state.misnamed) {
+            self.invalidate_misnamed(&name);
+        }
     }
 
     /// Reports where an inheriting table's rows are, because a reader of the parent's stream misses them.
@@ -228,6 +234,31 @@ impl<'a> Tables<'a> {
         self.progress.shared.memory.verdicts.note_doubt(name);
         self.copies().invalidate(context, mode, name, cause);
         self.restart(name);
+    }
+
+    /// Handles a table whose changes have arrived under a wrong name, which is right from now on.
+    pub(crate) fn invalidate_misnamed(&mut self, name: &str) {
+        self.invalidate(name, "it was written to under another name");
+        self.invalidate_repeated();
+    }
+
+    /// Notes the tables that are affected while the changes of the table `oid` arrive under `name`.
+    pub(crate) fn note_misnamed(&mut self, oid: u32, name: &str) {
+        let mut affected = known(&self.baselines);
+        affected.retain(|other, known| (*known == oid) != (other == name));
+        if !affected.is_empty() {
+            let state = &mut self.progress.current.state;
+            state.misnamed.extend(affected.into_keys());
+            self.invalidate_repeated();
+        }
+    }
+
+    /// The name of a table decides whether its changes get a `sequence`. If the previous run had another
+    /// name, the changes that this run repeats get other numbers, and readers would take them for new ones.
+    fn invalidate_repeated(&mut self) {
+        for name in std::mem::take(&mut self.repeated) {
+            self.invalidate(&name, "its changes were repeated while a table was renamed");
+        }
     }
 
     fn restart(&mut self, name: &str) {

@@ -167,6 +167,50 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
 }
 
 #[tokio::test]
+async fn changes_under_a_former_name_are_not_lost_in_a_restart() {
+    let cdc = Cdc::start(&PARTS.replace('@', "t")).await;
+    let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));
+    // The restart must come between the copy and the next survey, so it is tried several times.
+    for round in 0..4 {
+        cdc.converges("t").await;
+        database.published().await;
+        database.sql(
+            "ALTER TABLE t_0 RESET (fillfactor); ALTER TABLE t RENAME TO x;
+            UPDATE x SET v = 'x' WHERE id = 8; ALTER TABLE x RENAME TO t",
+        );
+        cdc.converges("t").await;
+        database.sql(&format!("UPDATE t SET v = '{round}' WHERE id = 8"));
+        database.published().await;
+        assert_eq!(worker.process.terminate().await, Some(0));
+        worker.process.restart();
+    }
+    cdc.converges("t").await;
+}
+
+#[tokio::test]
+async fn a_transaction_that_is_repeated_with_another_table_name_causes_no_duplicates() {
+    let keyless = "CREATE TABLE k (n int); ALTER TABLE k REPLICA IDENTITY FULL";
+    let cdc = Cdc::start(&(PARTS.replace('@', "t") + keyless)).await;
+    let settings = json!({ "replay_window_secs": 0 });
+    let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t", "k"]), &settings));
+    cdc.converges("t").await;
+    database.published().await;
+    // After a checkpoint, only the running stream still knows the name `t`.
+    let announced = database.sql("UPDATE t SET v = 'a'; SELECT pg_current_wal_insert_lsn()");
+    let is_saved = format!("confirmed_flush_lsn > '{announced}' FROM pg_replication_slots");
+    database.wait_for(&is_saved).await;
+    database.sql(
+        "ALTER TABLE t RENAME TO x; UPDATE x SET v = 'x'; INSERT INTO k VALUES (1);
+        ALTER TABLE x RENAME TO t",
+    );
+    cdc.converges("k").await;
+    worker.process.restart();
+    database.sql("INSERT INTO k VALUES (2)");
+    cdc.converges("k").await;
+    cdc.converges("t").await;
+}
+
+#[tokio::test]
 async fn a_changed_publication_causes_a_copy() {
     let cdc = Cdc::start(&PLAIN.replace('@', "t")).await;
     let (database, worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::copies::hold;
 use crate::support::cdc::{Cdc, is_stale};
 use crate::support::process::until;
 
@@ -168,22 +169,19 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
 
 #[tokio::test]
 async fn changes_under_a_former_name_are_not_lost_in_a_restart() {
-    let cdc = Cdc::start(&PARTS.replace('@', "t")).await;
+    let cdc = Cdc::start(&(PARTS.replace('@', "t") + "CREATE TABLE go (step int)")).await;
     let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));
-    // The restart must come between the copy and the next survey, so it is tried several times.
-    for round in 0..4 {
-        cdc.converges("t").await;
-        database.published().await;
-        database.sql(
-            "ALTER TABLE t_0 RESET (fillfactor); ALTER TABLE t RENAME TO x;
-            UPDATE x SET v = 'x' WHERE id = 8; ALTER TABLE x RENAME TO t",
-        );
-        cdc.converges("t").await;
-        database.sql(&format!("UPDATE t SET v = '{round}' WHERE id = 8"));
-        database.published().await;
-        assert_eq!(worker.process.terminate().await, Some(0));
-        worker.process.restart();
-    }
+    cdc.converges("t").await;
+    database.published().await;
+    // Surveys read this catalog, and would correct the name. Copies do not read it.
+    let _lock = hold(&cdc, "LOCK pg_description", 1).await;
+    database.sql("ALTER TABLE t RENAME TO x; UPDATE x SET v = 'x'; ALTER TABLE x RENAME TO t");
+    cdc.converges("t").await;
+    database.sql("UPDATE t SET v = 'y'");
+    database.published().await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+    database.sql("INSERT INTO go VALUES (1)");
+    worker.process.restart();
     cdc.converges("t").await;
 }
 

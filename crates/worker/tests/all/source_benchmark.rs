@@ -32,12 +32,17 @@ enum Work {
     Stream(&'static str),
 }
 
-/// The records per second that plain broker connections reach, each publishing a share of the records.
-async fn bare_rate(broker: &Broker, topic: &str, partitions: u32, records: &[MessageData]) -> f64 {
-    broker.create(topic, partitions).await;
+/// The seconds that plain broker connections need for `count` such records. Each publishes a share.
+async fn bare_seconds(
+    broker: &Broker,
+    (topic, partitions): (&str, u32),
+    records: &[MessageData],
+    count: u32,
+) -> f64 {
     let mut parts = Vec::new();
     for (index, partition) in (0..BARE_CONNECTIONS).zip((0..partitions).cycle()) {
-        let part = records.iter().skip(index).step_by(BARE_CONNECTIONS);
+        let part = records.iter().cycle().take(count as usize);
+        let part = part.skip(index).step_by(BARE_CONNECTIONS);
         let part = part.map(|record| BatchRecord {
             key: record.key.clone(),
             value: record.value.clone(),
@@ -60,7 +65,7 @@ async fn bare_rate(broker: &Broker, topic: &str, partitions: u32, records: &[Mes
             }
         });
     join_all(publish).await;
-    f64::from(u32::try_from(records.len()).unwrap()) / started.elapsed().as_secs_f64()
+    started.elapsed().as_secs_f64()
 }
 
 /// Changes a second that PostgreSQL sends to a client that stores nothing.
@@ -139,13 +144,16 @@ struct Run {
 }
 
 /// Times a worker from its start until the broker has the last row. The topic is named after the table.
+/// `baseline` runs right before and right after the worker.
 async fn run(
     (broker, address): (&Broker, SocketAddr),
     database: &Postgres,
     source: &Value,
     table: &str,
     rows: u32,
+    mut baseline: impl AsyncFnMut(),
 ) -> Run {
+    baseline().await;
     let before = [broker.process.cpu_seconds(), sessions_cpu_seconds(database)];
     let started = Utc::now().timestamp_millis();
     // With the default number of connections.
@@ -159,6 +167,7 @@ async fn run(
     let of_broker = broker.process.cpu_seconds() - before[0];
     let peak_mib = worker.process.peak_mib();
     assert_eq!(worker.process.terminate().await, Some(0));
+    baseline().await;
 
     let mut records = broker.records(table).await;
     let id = |record: &MessageData| {
@@ -194,16 +203,25 @@ async fn measure(
     (table, partitions): (&str, u32),
     work: Work,
     rows: u32,
+    baseline: impl AsyncFnMut(),
 ) -> Run {
     let mut source = prepare(broker, database, table, partitions).await;
     if let Work::Stream(ordering) = work {
         source["config"]["ordering"] = json!(ordering);
         // The first run copies the table, so that the second one streams.
         insert(database, table, 100);
-        run((broker, address), database, &source, table, 100).await;
+        run(
+            (broker, address),
+            database,
+            &source,
+            table,
+            100,
+            async || (),
+        )
+        .await;
     }
     insert(database, table, rows);
-    let run = run((broker, address), database, &source, table, rows).await;
+    let run = run((broker, address), database, &source, table, rows, baseline).await;
     database
         .wait_for("NOT bool_or(active) FROM pg_replication_slots")
         .await;
@@ -228,30 +246,24 @@ async fn compare(
     work: Work,
     (pairs, rows): (u32, u32),
 ) -> ([f64; 3], u64) {
-    let (mut results, mut records, mut peak_mib) = (Vec::new(), Vec::new(), 0);
+    let (at, sample) = ((broker, broker.address), format!("{name}{partitions}"));
+    let sample = measure(at, database, (&sample, partitions), work, 100, async || ()).await;
+    let (mut results, mut records, mut peak_mib) = (Vec::new(), sample.records, 0);
     for pair in 0..pairs {
         let table = format!("{name}{partitions}{pair}");
-        let (mut rate, mut bare) = (0.0, 0.0);
-        // The sides take turns to go first, because the speed of a disk drifts.
-        for is_worker in [pair % 2 == 0, pair % 2 == 1] {
-            if is_worker {
-                let run = measure(
-                    (broker, broker.address),
-                    database,
-                    (&table, partitions),
-                    work,
-                    rows,
-                )
-                .await;
-                println!("{table}: worker {:.0}/s, {}", run.rate, run.details);
-                (rate, records, peak_mib) = (run.rate, run.records, peak_mib.max(run.peak_mib));
-            } else {
-                let before = broker.process.cpu_seconds();
-                bare = bare_rate(broker, &format!("{table}b"), partitions, &records).await;
-                let cpu = broker.process.cpu_seconds() - before;
-                println!("{table}: bare {bare:.0}/s; CPU of the broker {cpu:.2} s");
-            }
-        }
+        let (topic, mut seconds, mut cpu) = (format!("{table}b"), Vec::new(), 0.0);
+        broker.create(&topic, partitions).await;
+        // The speed of a shared machine drifts, so half of the records come before the worker's run.
+        let half = async || {
+            cpu -= broker.process.cpu_seconds();
+            seconds.push(bare_seconds(broker, (&topic, partitions), &records, rows / 2).await);
+            cpu += broker.process.cpu_seconds();
+        };
+        let run = measure(at, database, (&table, partitions), work, rows, half).await;
+        let (rate, bare) = (run.rate, f64::from(rows) / seconds.iter().sum::<f64>());
+        println!("{table}: worker {rate:.0}/s, {}", run.details);
+        println!("{table}: bare {bare:.0}/s, in {seconds:.1?} s; CPU of the broker {cpu:.2} s");
+        (records, peak_mib) = (run.records, peak_mib.max(run.peak_mib));
         results.push([rate, bare, rate / bare]);
     }
     let medians = [0, 1, 2].map(|column| median(results.iter().map(|it| it[column])));
@@ -293,7 +305,7 @@ async fn sources_publish_about_as_fast_as_plain_broker_connections() {
         let (table, rows) = (format!("ordered{partitions}"), 1000 * (partitions + 1));
         let (at, work) = ((&broker, broker.address), Work::Stream("partition"));
         let Run { rate, peak_mib, .. } =
-            measure(at, &database, (&table, partitions), work, rows).await;
+            measure(at, &database, (&table, partitions), work, rows, async || ()).await;
         holds &= peak_mib < MAX_MIB;
         lines.push(format!("| stream, `ordering: partition` | {partitions} | {rows} | 1 | {rate:.0}/s | | | {peak_mib} MiB |"));
     }
@@ -326,7 +338,15 @@ async fn a_source_is_about_as_fast_through_the_proxy() {
             );
             let cpu = || [&broker.process, &proxy.process].map(Process::cpu_seconds);
             let (before, work) = (cpu(), Work::Stream("row"));
-            let run = measure((&broker, address), &database, (table, 1), work, rows).await;
+            let run = measure(
+                (&broker, address),
+                &database,
+                (table, 1),
+                work,
+                rows,
+                async || (),
+            )
+            .await;
             rates[side] = run.rate;
             seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
         }

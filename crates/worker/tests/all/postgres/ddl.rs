@@ -170,14 +170,15 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
 #[tokio::test]
 async fn changes_under_a_former_name_are_not_lost_in_a_restart() {
     let cdc = Cdc::start(&(PARTS.replace('@', "t") + "CREATE TABLE go (step int)")).await;
-    let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t"]), &json!({})));
+    let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t", "go"]), &json!({})));
     cdc.converges("t").await;
     database.published().await;
     // Surveys read this catalog, and would correct the name. Copies do not read it.
     let _lock = hold(&cdc, "LOCK pg_description", 1).await;
     database.sql("ALTER TABLE t RENAME TO x; UPDATE x SET v = 'x'; ALTER TABLE x RENAME TO t");
     cdc.converges("t").await;
-    database.sql("UPDATE t SET v = 'y'");
+    // The record of another table moves the checkpoint past the update.
+    database.sql("UPDATE t SET v = 'y'; INSERT INTO go VALUES (0)");
     database.published().await;
     assert_eq!(worker.process.terminate().await, Some(0));
     database.sql("INSERT INTO go VALUES (1)");

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use chrono::{DateTime, Utc};
-use serde::{Deserialize, Serialize};
+use chrono::{DateTime, SecondsFormat, Utc};
+use serde::{Deserialize, Serialize, Serializer};
 
 #[derive(Serialize)]
 pub(crate) struct Event<'a, Data, Metadata> {
@@ -11,9 +11,15 @@ pub(crate) struct Event<'a, Data, Metadata> {
     pub(crate) kind: &'a str,
     pub(crate) stream: &'a str,
     pub(crate) namespace: Option<&'a str>,
+    #[serde(serialize_with = "rfc3339")]
     pub(crate) timestamp: DateTime<Utc>,
     pub(crate) data: Data,
     pub(crate) metadata: Metadata,
+}
+
+/// Writes the same text as chrono's `Serialize`, which passes each digit to the serializer separately.
+fn rfc3339<S: Serializer>(time: &DateTime<Utc>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 
 /// A number that increases when a source starts over, so that its new records sort after all earlier

@@ -1,10 +1,8 @@
 //! Turns the changes of a table into records. Every row passes through here, so masks are applied here.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Result, ensure};
 use rivven_protocol::BatchRecord;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 pub(crate) use super::change::{Cell, Change, Row};
 use super::event::{CopyId, Event, Origin, Pass};
@@ -13,7 +11,23 @@ use super::selection::{Rule, Visibility};
 use super::types::ColumnType;
 use crate::error::permanent;
 
-type Fields<'a> = BTreeMap<&'a str, Option<&'a str>>;
+/// The published values of a row, by the name of their column.
+struct Fields<'a>(&'a Table, &'a [Cell<'a>]);
+
+impl Serialize for Fields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(table, row) = self;
+        serializer.collect_map(table.by_name.iter().filter_map(|&index| {
+            let column = &table.columns[index];
+            let value = match (&column.visibility, row.get(index)?) {
+                (Visibility::Excluded, _) | (_, Cell::Absent) => return None,
+                (Visibility::Masked(mask), _) => Some(mask.as_str()),
+                (Visibility::Visible, cell) => cell.text(),
+            };
+            Some((&column.name, value))
+        }))
+    }
+}
 
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -45,6 +59,8 @@ pub(crate) struct Table {
     name: String,
     topic: String,
     columns: Vec<Column>,
+    /// The indexes of the columns, in the order in which records have them.
+    by_name: Vec<usize>,
     /// Names and types, with `include_types`.
     types: Option<Vec<(String, String)>>,
 }
@@ -68,10 +84,13 @@ impl Table {
             visibility: rule.visibility(name),
             is_key: key.contains(name),
         };
+        let mut by_name: Vec<_> = (0..columns.len()).collect();
+        by_name.sort_by_key(|&index| &columns[index]);
         Ok(Self {
             name: rule.name(),
             topic,
             columns: columns.iter().map(column).collect(),
+            by_name,
             types: None,
         })
     }
@@ -82,6 +101,7 @@ impl Table {
             name,
             topic,
             columns: Vec::new(),
+            by_name: Vec::new(),
             types: None,
         }
     }
@@ -218,7 +238,7 @@ impl Table {
                 let after = self.fields(row)?;
                 ("update", Some(row), Data::Update { before, after })
             }
-            Change::Truncate => ("truncate", None, Data::Row(Fields::new())),
+            Change::Truncate => ("truncate", None, Data::Row(Fields(self, &[]))),
         };
         let unchanged = match change {
             Change::Insert(row) | Change::Update(_, row) => self.absent(row),
@@ -272,15 +292,7 @@ impl Table {
                 )
             );
         }
-        let fields = self.columns.iter().zip(row).filter_map(|(column, cell)| {
-            let value = match (&column.visibility, cell) {
-                (Visibility::Excluded, _) | (_, Cell::Absent) => return None,
-                (Visibility::Masked(mask), _) => Some(mask.as_str()),
-                (Visibility::Visible, cell) => cell.text(),
-            };
-            Some((column.name.as_str(), value))
-        });
-        Ok(fields.collect())
+        Ok(Fields(self, row))
     }
 
     fn absent(&self, row: &Row<'_>) -> Vec<&str> {

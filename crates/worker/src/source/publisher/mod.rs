@@ -83,8 +83,8 @@ pub(crate) struct Publisher {
     _closes_pool: DropGuard,
     recovery: Recovery,
     partitions: HashMap<String, u32>,
-    /// The topics that this publisher has written to, and their numbers of partitions.
-    used: HashMap<String, u32>,
+    /// The topics that this publisher has written to, and their partitions.
+    used: HashMap<String, Arc<[Partition]>>,
     /// When the database logged the last change in the buffer.
     logged_at: Option<DateTime<Utc>>,
     flushed_at: Instant,
@@ -169,21 +169,21 @@ impl Publisher {
         record: BatchRecord,
     ) -> Result<()> {
         // The rare steps are boxed, because this future is built and moved for every record.
-        let count = match self.used.get(topic) {
-            Some(count) => *count,
+        let partitions = match self.used.get(topic) {
+            Some(partitions) => partitions.clone(),
             None => Box::pin(self.begin(topic)).await?,
         };
-        let (indexes, chain) = match route {
+        let (targets, chain) = match route {
             Route::Hash(hash) => {
-                let index = u32::try_from(hash % u64::from(count))?;
+                let index = usize::try_from(hash % partitions.len() as u64)?;
                 let chain = match self.order {
                     Order::Partition => Some(0),
                     Order::Row => Some(hash),
                     Order::Any => None,
                 };
-                (index..index + 1, chain)
+                (&partitions[index..=index], chain)
             }
-            Route::EveryPartition => (0..count, Some(0)),
+            Route::EveryPartition => (&partitions[..], Some(0)),
         };
         let is_barrier = matches!(route, Route::EveryPartition);
         if self.is_at_barrier || is_barrier {
@@ -192,10 +192,9 @@ impl Publisher {
         self.is_at_barrier = is_barrier;
         let has_room = {
             let (mut state, mut longest) = (self.pool.lock(), 0);
-            let records = std::iter::repeat_n(record, indexes.len());
-            for (index, record) in indexes.zip(records) {
-                let topic = topic.to_owned();
-                longest = state.queue.push(Partition { topic, index }, chain, record);
+            let records = std::iter::repeat_n(record, targets.len());
+            for (partition, record) in targets.iter().zip(records) {
+                longest = state.queue.push(partition, chain, record);
             }
             // A row that changes all the time must not fill a buffer that is meant for many connections.
             self.is_at_barrier |= longest >= MAX_CHAIN;
@@ -263,16 +262,21 @@ impl Publisher {
         }
     }
 
-    /// Prepares the first record of a topic, and returns the number of its partitions.
-    async fn begin(&mut self, topic: &str) -> Result<u32> {
+    /// Prepares the first record of a topic, and returns its partitions.
+    async fn begin(&mut self, topic: &str) -> Result<Arc<[Partition]>> {
         let count = self.partitions(topic).await?;
         if let Some(marks) = &self.marks {
             self.recovery
                 .outwait_earlier_run(&self.pool, marks, topic, count)
                 .await;
         }
-        self.used.insert(topic.to_owned(), count);
-        Ok(count)
+        let partition = |index| Partition {
+            topic: topic.to_owned(),
+            index,
+        };
+        let partitions: Arc<[_]> = (0..count).map(partition).collect();
+        self.used.insert(topic.to_owned(), partitions.clone());
+        Ok(partitions)
     }
 
     async fn partitions(&mut self, topic: &str) -> Result<u32> {

@@ -41,6 +41,8 @@ struct Chains {
     ready: VecDeque<(u64, Numbered)>,
     /// The other waiting records. A chain stays here until the broker has all of it.
     rest: HashMap<u64, VecDeque<Numbered>>,
+    /// The records in `rest`. Without any, a batch needs no lookups there.
+    followers: usize,
     /// Records that wait or are in a batch.
     records: usize,
 }
@@ -69,7 +71,7 @@ impl Queue {
     /// Without a chain, the record gets one of its own. Returns about how many records of its chain wait.
     pub(super) fn push(
         &mut self,
-        partition: Partition,
+        partition: &Partition,
         chain: Option<u64>,
         record: BatchRecord,
     ) -> usize {
@@ -78,16 +80,20 @@ impl Queue {
         self.waiting += 1;
         self.records += 1;
         self.bytes += size(&record);
-        let chains = self.partitions.entry(partition.clone()).or_default();
+        let chains = match self.partitions.get_mut(partition) {
+            Some(chains) => chains,
+            None => self.partitions.entry(partition.clone()).or_default(),
+        };
         chains.records += 1;
         match chains.rest.entry(chain.unwrap_or(number)) {
             Entry::Occupied(mut entry) => {
+                chains.followers += 1;
                 entry.get_mut().push_back((number, record));
                 entry.get().len() + 1
             }
             Entry::Vacant(entry) => {
                 if chains.ready.is_empty() {
-                    self.ready.push_back(partition);
+                    self.ready.push_back(partition.clone());
                 }
                 chains.ready.push_back((*entry.key(), (number, record)));
                 entry.insert(VecDeque::new());
@@ -122,11 +128,12 @@ impl Queue {
         {
             batch.chains.push(chain);
             batch.add(first);
-            let rest = chains.rest.entry(chain).or_default();
-            while batch.records.len() < MAX_CHAIN
+            while chains.followers > 0
+                && batch.records.len() < MAX_CHAIN
                 && batch.bytes < BATCH_BYTES
-                && let Some(next) = rest.pop_front()
+                && let Some(next) = chains.rest.get_mut(&chain).and_then(VecDeque::pop_front)
             {
+                chains.followers -= 1;
                 batch.add(next);
             }
         }
@@ -160,6 +167,7 @@ impl Queue {
             {
                 // At the front, because a flush takes as long as the longest chain.
                 chains.ready.push_front((chain, first));
+                chains.followers -= 1;
                 chains.rest.insert(chain, rest);
             }
         }

@@ -169,7 +169,8 @@ async fn changes_of_a_partitioned_table_follow_its_new_name() {
 
 #[tokio::test]
 async fn changes_under_a_former_name_are_not_lost_in_a_restart() {
-    let cdc = Cdc::start(&(PARTS.replace('@', "t") + "CREATE TABLE go (step int)")).await;
+    let cdc =
+        Cdc::start(&(PARTS.replace('@', "t") + "CREATE TABLE go (step int PRIMARY KEY)")).await;
     let (database, mut worker) = (&cdc.database, cdc.worker(&json!(["t", "go"]), &json!({})));
     cdc.converges("t").await;
     database.published().await;

@@ -194,8 +194,9 @@ pub(crate) fn python() -> Result<PathBuf> {
             .args(["-m", "venv", "--clear"])
             .arg(&root)
             .quiet()?;
+        // The tests import few of the modules, and Python compiles those on first use.
         program(&python)
-            .args(["-m", "pip", "install"])
+            .args(["-m", "pip", "install", "--no-compile"])
             .args(PACKAGES)
             .quiet()?;
         Ok(fs::write(stamp, PACKAGES.join(" "))?)

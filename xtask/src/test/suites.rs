@@ -202,13 +202,18 @@ fn with_one_seed(run: Run) -> Run {
     run.env("PROPTEST_RNG_SEED", "2")
 }
 
+/// The tests with a million rows take longest, and measure the worker, not the database's version.
+fn is_large(name: &str) -> bool {
+    name.contains("::a_large_")
+}
+
 fn newest_postgres(show: Show) -> Result<Tally> {
     if !optional::NEWEST_POSTGRES.is_available() {
         return Ok(Tally::default());
     }
     let programs = tools::newest_postgres()?.join("bin");
     worker(
-        |name| name.contains("postgres") || name.contains("losses::"),
+        |name| (name.contains("postgres") || name.contains("losses::")) && !is_large(name),
         |run| with_one_seed(run).env("RIVVEN_POSTGRES", programs),
         show,
     )
@@ -219,6 +224,7 @@ fn newest_mariadb(show: Show) -> Result<Tally> {
     let uses_mariadb = |name: &str| {
         let mut mysql_only = optional::MYSQL.tests.iter();
         (name.contains("mysql") || name.contains("mariadb"))
+            && !is_large(name)
             && !mysql_only.any(|(_, start)| name.starts_with(start))
     };
     let configure = |run| {

@@ -18,5 +18,5 @@ source=$(go env GOMODCACHE)/k8s.io/kubernetes@v$version
 } >go.mod
 cat "$source/go.sum" >go.sum
 base=k8s.io/component-base/version
-CGO_ENABLED=0 GOGC=400 go build -mod=mod -buildvcs=false -gcflags="all=-dwarf=false -l" -o "$folder/" \
+CGO_ENABLED=0 GOGC=400 go build -v -mod=mod -buildvcs=false -gcflags="all=-dwarf=false -l" -o "$folder/" \
   -ldflags "-s -w -X $base.gitVersion=v$version -X $base.gitMajor=1 -X $base.gitMinor=$minor" "${@/#/k8s.io/kubernetes/cmd/}"

@@ -132,7 +132,7 @@ fn timed(name: &'static str, part: fn(Show) -> Result<Tally>, show: Show) -> Row
         part(&mut |line| {
             if line.starts_with("test ") && line.contains(" ... ") {
                 ended += 1;
-                progress.update(&format!("{ended} tests have ended"));
+                progress.update(&format!("tests finished: {ended}"));
             }
             show(line);
         })

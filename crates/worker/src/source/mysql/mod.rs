@@ -151,7 +151,7 @@ impl Mysql {
         mut publisher: Publisher,
     ) -> Result<Stream<'a>> {
         let Self { config, filter, .. } = self;
-        let catalog = Catalog::load(&mut connection, server, filter).await?;
+        let mut catalog = Catalog::load(&mut connection, server, filter).await?;
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
         let is_first_attempt = self.is_first_attempt.load(Ordering::Relaxed);
@@ -192,6 +192,11 @@ impl Mysql {
             };
             Progress::load(store, &source, database, &mut publisher).await?
         };
+        if progress.skips_log {
+            // The stream misses the DDL between the first load and its start, so a copy would lack the
+            // new columns and tables.
+            catalog = Catalog::load(&mut connection, server, filter).await?;
+        }
         let mut output = Output {
             context,
             config,

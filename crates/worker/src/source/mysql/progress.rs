@@ -28,6 +28,8 @@ pub(super) struct Progress<'a> {
     early: Option<(Gtids, Position)>,
     /// The tables whose records may not fit the start, with the cause. The first checkpoint must include them.
     pub(super) invalid: Vec<(String, &'static str)>,
+    /// The source starts at the end of the log, not at a checkpoint.
+    pub(super) skips_log: bool,
 }
 
 /// What is needed to query the server about its log.
@@ -111,6 +113,7 @@ impl<'a> Progress<'a> {
             state,
             early: None,
             invalid: Vec::new(),
+            skips_log: true,
         })
     }
 
@@ -123,7 +126,7 @@ impl<'a> Progress<'a> {
     ) -> Result<Self> {
         let mut checked = store.newest().await?.map(|checkpoint| checkpoint.state);
         let mut invalid = Vec::new();
-        let mut saved = loop {
+        let (mut saved, skips_log) = loop {
             let obstacle = match &checked {
                 Some(state) => database.obstacle(state).await?,
                 None => None,
@@ -136,7 +139,7 @@ impl<'a> Progress<'a> {
             };
             match store.start(source, publisher, fit).await? {
                 Start::Resume(checkpoint) if checked.as_ref() == Some(&checkpoint.state) => {
-                    break checkpoint;
+                    break (checkpoint, false);
                 }
                 // The broker has lost records, so the server must have the log after this older one.
                 Start::Resume(checkpoint) => {
@@ -150,7 +153,7 @@ impl<'a> Progress<'a> {
                         invalid.extend(source.tables.iter().map(|it| (it.clone(), cause)));
                     }
                     state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
-                    break Checkpoint::first(state, generation);
+                    break (Checkpoint::first(state, generation), true);
                 }
             }
         };
@@ -192,6 +195,7 @@ impl<'a> Progress<'a> {
             saved,
             early,
             invalid,
+            skips_log,
         };
         progress.adopt_gtids();
         Ok(progress)

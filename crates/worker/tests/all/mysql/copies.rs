@@ -21,7 +21,7 @@ async fn copies_match_their_tables_on_mysql_with_gtids() {
         Broker::start().await,
         Mysql::start(Flavor::Mysql, &[]).await,
     );
-    cases!(&broker, &server; kinds_of_keys, invisible_commit, locks, writers_and_kills, ddl_goes_first);
+    cases!(&broker, &server; kinds_of_keys, invisible_commit, locks, writers_and_kills, ddl_goes_first, ddl_during_the_start);
     if is_long() {
         cases!(&broker, &server; resumes, masked_key, initial_only, changes_during_a_chunk);
     }
@@ -45,7 +45,7 @@ async fn copies_match_their_tables_on_mariadb() {
         Broker::start().await,
         Mysql::start(Flavor::Mariadb, &[]).await,
     );
-    cases!(&broker, &server; invisible_commit, resumes, masked_key, initial_only, busy_table_without_key, changes_during_a_chunk);
+    cases!(&broker, &server; invisible_commit, resumes, masked_key, initial_only, busy_table_without_key, changes_during_a_chunk, ddl_during_the_start);
     if is_long() {
         cases!(&broker, &server; kinds_of_keys, locks, writers_and_kills, ddl_goes_first);
     }
@@ -163,6 +163,34 @@ async fn copies_match_their_tables_on_mysql_after_ddl_that_commits_late() {
     };
     tokio::join!(case.sql("ALTER TABLE t ADD added int DEFAULT 7"), watch);
     case.assert_equal(&worker, "t").await;
+}
+
+/// The first copy has the columns and tables that are added while the source starts.
+async fn ddl_during_the_start(mut case: Case<'_>) {
+    // The source checks this name after it has listed the tables, and before it reads the log's end.
+    case.config["exclude_tables"] = json!(["slow"]);
+    let mut holder = case
+        .session(&format!("{TABLE} DO GET_LOCK('slow', 0)"))
+        .await;
+    let is_waiting = async |state: &str| {
+        let sql = format!("SELECT 1 FROM information_schema.processlist WHERE state = '{state}'");
+        until(state, async || case.server.rows(&sql).await.pop()).await;
+    };
+    let start = async {
+        is_waiting("User lock").await;
+        let worker = case.start();
+        is_waiting("Waiting for table metadata lock").await;
+        case.sql(
+            "ALTER TABLE t ADD added int; UPDATE t SET added = 7; CREATE TABLE u SELECT * FROM t",
+        )
+        .await;
+        holder.query_drop("DO RELEASE_LOCK('slow')").await.unwrap();
+        worker
+    };
+    let lock = case.sql("CREATE TABLE slow SELECT GET_LOCK('slow', 600) AS v");
+    let ((), worker) = tokio::join!(lock, start);
+    case.assert_equal(&worker, "t").await;
+    case.assert_equal(&worker, "u").await;
 }
 
 /// A long query on another table, or an `ALTER` that waits for a transaction, delays only that table.

@@ -193,6 +193,10 @@ impl Mysql {
             Progress::load(store, &source, database, &mut publisher).await?
         };
         if progress.skips_log {
+            if config.snapshot.mode != SnapshotMode::Never {
+                // A new table is in the log before its commit, but in the catalog only after it.
+                visibility::wait(&mut connection, server).await?;
+            }
             // The stream misses the DDL between the first load and its start, so a copy would lack the
             // new columns and tables.
             catalog = Catalog::load(&mut connection, server, filter).await?;

@@ -178,7 +178,7 @@ impl<'a> Progress<'a> {
         let mut early = None;
         if server.has_gtids && state.gtids.is_none() {
             // Otherwise the set would lack a transaction before the start that is still committing.
-            while !visibility::settle(connection, server).await? {}
+            visibility::wait(connection, server).await?;
             let name = if server.is_mariadb {
                 "gtid_binlog_pos"
             } else {

@@ -53,6 +53,15 @@ pub(crate) async fn settle(connection: &mut Conn, server: &Server) -> Result<boo
     Ok(true)
 }
 
+/// Like [`settle`], but waits for as long as it takes.
+pub(crate) async fn wait(connection: &mut Conn, server: &Server) -> Result<()> {
+    if !settle(connection, server).await? {
+        tracing::warn!("the source waits for commits that are in the log but not yet visible");
+        while !settle(connection, server).await? {}
+    }
+    Ok(())
+}
+
 /// Whether MySQL may still be committing a transaction without a GTID that is logged before `end`.
 ///
 /// It only tells how many such transactions are between their logging and their commit. On a busy

@@ -165,6 +165,30 @@ async fn copies_match_their_tables_on_mysql_after_ddl_that_commits_late() {
     case.assert_equal(&worker, "t").await;
 }
 
+#[tokio::test]
+async fn copies_match_their_tables_on_mysql_after_a_late_commit_before_the_start() {
+    let broker = Broker::start().await;
+    let server = Mysql::start(Flavor::Mysql, &["--gtid-mode=OFF"]).await;
+    let case = Case::new(&broker, &server, "late").await;
+    let setup = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
+        SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
+    let mut admin = case.session(&format!("{TABLE} {setup}")).await;
+    let finds = async |sql: &str| until(sql, async || server.rows(sql).await.pop()).await;
+    let start = async {
+        finds("SELECT 1 FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'")
+            .await;
+        let worker = case.start();
+        // The source reads these events while it waits for the commit.
+        finds("SHOW GLOBAL STATUS WHERE Variable_name = 'Com_show_binlog_events' AND Value > 0")
+            .await;
+        let commit = "SET GLOBAL rpl_semi_sync_source_enabled = OFF";
+        admin.query_drop(commit).await.unwrap();
+        worker
+    };
+    let ((), worker) = tokio::join!(case.sql("CREATE TABLE u SELECT * FROM t"), start);
+    case.assert_equal(&worker, "u").await;
+}
+
 /// The first copy has the columns and tables that are added while the source starts.
 async fn ddl_during_the_start(mut case: Case<'_>) {
     // The source checks this name after it has listed the tables, and before it reads the log's end.

@@ -21,7 +21,7 @@ use crate::support::{World, backup, change, connect, released, status};
 /// On a busy machine even processor time grows severalfold, so the exact bound needs an idle machine. The
 /// bugs that these tests guard against took seconds.
 fn limit() -> Duration {
-    Duration::from_millis(bounds::limit(50, 1000))
+    Duration::from_millis(bounds::limit(100, 1000))
 }
 
 thread_local! {

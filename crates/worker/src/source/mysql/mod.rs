@@ -190,12 +190,12 @@ impl Mysql {
                 server,
                 connection: &mut connection,
             };
-            Progress::load(store, &source, database, &mut publisher).await?
+            Progress::load(store, &source, database, &mut publisher, &context.status).await?
         };
         if progress.skips_log {
             if config.snapshot.mode != SnapshotMode::Never {
                 // A new table is in the log before its commit, but in the catalog only after it.
-                visibility::wait(&mut connection, server).await?;
+                visibility::wait(&mut connection, server, &context.status).await?;
             }
             // The stream misses the DDL between the first load and its start, so a copy would lack the
             // new columns and tables.

@@ -17,6 +17,7 @@ use crate::source::marks::Marks;
 use crate::source::publisher::Publisher;
 use crate::source::selection::SnapshotMode;
 use crate::source::tail::Tail;
+use crate::status::Status;
 
 pub(super) struct Progress<'a> {
     /// `None` in the snapshot mode `initial_only`.
@@ -123,6 +124,7 @@ impl<'a> Progress<'a> {
         source: &Source,
         mut database: Database<'_>,
         publisher: &mut Publisher,
+        status: &Status,
     ) -> Result<Self> {
         let mut checked = store.newest().await?.map(|checkpoint| checkpoint.state);
         let mut invalid = Vec::new();
@@ -178,7 +180,7 @@ impl<'a> Progress<'a> {
         let mut early = None;
         if server.has_gtids && state.gtids.is_none() {
             // Otherwise the set would lack a transaction before the start that is still committing.
-            visibility::wait(connection, server).await?;
+            visibility::wait(connection, server, status).await?;
             let name = if server.is_mariadb {
                 "gtid_binlog_pos"
             } else {

@@ -8,6 +8,7 @@ use mysql_async::{Conn, Row};
 
 use super::binlog::event::xid;
 use super::server::{Position, Server, Values, gtids, log_end};
+use crate::status::Status;
 
 /// Enough for some hundred sessions that commit at the same time.
 const MAX_EVENTS: u32 = 5000;
@@ -53,13 +54,39 @@ pub(crate) async fn settle(connection: &mut Conn, server: &Server) -> Result<boo
     Ok(true)
 }
 
-/// Like [`settle`], but waits for as long as it takes.
-pub(crate) async fn wait(connection: &mut Conn, server: &Server) -> Result<()> {
-    if !settle(connection, server).await? {
-        tracing::warn!("the source waits for commits that are in the log but not yet visible");
-        while !settle(connection, server).await? {}
+/// Like [`settle`], but waits for as long as it takes, with a warning in the status.
+pub(crate) async fn wait(connection: &mut Conn, server: &Server, status: &Status) -> Result<()> {
+    let warning = WaitWarning(status);
+    while !settle(connection, server).await? {
+        warning.report(server);
     }
     Ok(())
+}
+
+/// Withdraws the warning when it is dropped, because an error or a cancellation also ends the wait.
+struct WaitWarning<'a>(&'a Status);
+
+impl WaitWarning<'_> {
+    const REASON: &'static str = "WaitsForCommits";
+
+    fn report(&self, server: &Server) {
+        let needs_idle_server = !(server.is_mariadb || server.has_gtids || server.orders_commits);
+        let advice = if needs_idle_server {
+            ", and enable binlog_order_commits or GTIDs, without which the source needs a moment in which no session commits"
+        } else {
+            ""
+        };
+        let message = format!(
+            "the source cannot start while commits are in the binary log but not yet visible: check the semi-synchronous replicas{advice}"
+        );
+        self.0.set_warning(Self::REASON, Some(&message));
+    }
+}
+
+impl Drop for WaitWarning<'_> {
+    fn drop(&mut self) {
+        self.0.set_warning(Self::REASON, None);
+    }
 }
 
 /// Whether MySQL may still be committing a transaction without a GTID that is logged before `end`.

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::case::{Case, TABLE, cases, flavors, is_long, numbers, random};
 use super::window::changes_during_a_chunk;
 use crate::support::broker::Broker;
+use crate::support::cdc::warns;
 use crate::support::mysql::{Flavor, Mysql};
 use crate::support::process::until;
 use crate::support::worker::Worker;
@@ -50,6 +51,11 @@ async fn copies_match_their_tables_on_mariadb() {
         cases!(&broker, &server; kinds_of_keys, locks, writers_and_kills, ddl_goes_first);
     }
 }
+
+/// Without a replica, a semi-synchronous MySQL logs a transaction and then waits before its commit.
+const DELAY_COMMITS: &str = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
+    SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
+const ALLOW_COMMITS: &str = "SET GLOBAL rpl_semi_sync_source_enabled = OFF";
 
 fn waits_for(report: &Value, text: &str) -> bool {
     report["copy"]["waiting_for"]
@@ -111,33 +117,25 @@ async fn kinds_of_keys(case: Case<'_>) {
     );
 }
 
-/// A semi-synchronous source without a replica logs a transaction, and then waits before its commit.
 async fn invisible_commit(case: Case<'_>) {
     let mut worker = case.capture(TABLE).await;
-    let (setup, switch) = if case.is_mysql() {
-        (
-            "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; SET GLOBAL rpl_semi_sync_source_timeout = 600000",
-            "rpl_semi_sync_source_enabled",
-        )
+    let (delay, allow) = if case.is_mysql() {
+        (DELAY_COMMITS, ALLOW_COMMITS)
     } else {
         (
-            "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_master_timeout = 600000",
-            "rpl_semi_sync_master_enabled",
+            "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_master_timeout = 600000,
+                GLOBAL rpl_semi_sync_master_enabled = ON",
+            "SET GLOBAL rpl_semi_sync_master_enabled = OFF",
         )
     };
-    let mut admin = case
-        .session(&format!("{setup}; SET GLOBAL {switch} = ON"))
-        .await;
+    let mut admin = case.session(delay).await;
     let watch = async {
         worker.processed("in", 2).await;
         case.request_copy(&mut worker, "t").await;
         worker
             .reports("in", |report| waits_for(report, "not yet visible"))
             .await;
-        admin
-            .query_drop(format!("SET GLOBAL {switch} = OFF"))
-            .await
-            .unwrap();
+        admin.query_drop(allow).await.unwrap();
     };
     tokio::join!(case.sql("UPDATE t SET v = 'new'"), watch);
     case.assert_equal(&worker, "t").await;
@@ -150,16 +148,13 @@ async fn copies_match_their_tables_on_mysql_after_ddl_that_commits_late() {
     let server = Mysql::start(Flavor::Mysql, &[]).await;
     let case = Case::new(&broker, &server, "late").await;
     let worker = case.capture(TABLE).await;
-    let setup = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
-        SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
-    let mut admin = case.session(setup).await;
+    let mut admin = case.session(DELAY_COMMITS).await;
     let watch = async {
         // The DDL commits only after the source has begun to read the definition.
         let waiting = "SELECT info FROM information_schema.processlist
             WHERE state = 'Waiting for table metadata lock'";
         until("a lock wait", async || server.rows(waiting).await.pop()).await;
-        let commit = "SET GLOBAL rpl_semi_sync_source_enabled = OFF";
-        admin.query_drop(commit).await.unwrap();
+        admin.query_drop(ALLOW_COMMITS).await.unwrap();
     };
     tokio::join!(case.sql("ALTER TABLE t ADD added int DEFAULT 7"), watch);
     case.assert_equal(&worker, "t").await;
@@ -170,23 +165,20 @@ async fn copies_match_their_tables_on_mysql_after_a_late_commit_before_the_start
     let broker = Broker::start().await;
     let server = Mysql::start(Flavor::Mysql, &["--gtid-mode=OFF"]).await;
     let case = Case::new(&broker, &server, "late").await;
-    let setup = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
-        SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
-    let mut admin = case.session(&format!("{TABLE} {setup}")).await;
-    let finds = async |sql: &str| until(sql, async || server.rows(sql).await.pop()).await;
+    let mut admin = case.session(&format!("{TABLE} {DELAY_COMMITS}")).await;
     let start = async {
-        finds("SELECT 1 FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'")
-            .await;
+        let waiting =
+            "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
+        until("a late commit", async || server.rows(waiting).await.pop()).await;
         let worker = case.start();
-        // The source reads these events while it waits for the commit.
-        finds("SHOW GLOBAL STATUS WHERE Variable_name = 'Com_show_binlog_events' AND Value > 0")
-            .await;
-        let commit = "SET GLOBAL rpl_semi_sync_source_enabled = OFF";
-        admin.query_drop(commit).await.unwrap();
+        let warning = warns(&worker, "WaitsForCommits").await;
+        assert!(warning.contains("semi-synchronous replicas"), "{warning}");
+        admin.query_drop(ALLOW_COMMITS).await.unwrap();
         worker
     };
     let ((), worker) = tokio::join!(case.sql("CREATE TABLE u SELECT * FROM t"), start);
     case.assert_equal(&worker, "u").await;
+    assert_eq!(case.idle(&worker).await["warnings"], Value::Null);
 }
 
 /// The first copy has the columns and tables that are added while the source starts.

@@ -187,6 +187,17 @@ fn scopes(args: &RunArgs) -> Vec<Option<String>> {
     }
 }
 
+/// Reaches brokers at the addresses in the files `NAMESPACE/POD/PORT` of a folder. The demo without
+/// containers has no DNS, so its node writes them.
+fn listed_in(folder: PathBuf) -> Access {
+    Access::Mapped(Arc::new(move |broker, port| {
+        let file = folder.join(format!("{}/{}/{port}", broker.namespace, broker.pod));
+        let address = std::fs::read_to_string(file).unwrap_or_default();
+        // Nobody listens on port 0, so a pod that has not started is unreachable.
+        address.parse().unwrap_or(([127, 0, 0, 1], 0).into())
+    }))
+}
+
 async fn operate(
     client: Client,
     kubelets: Option<Kubelets>,
@@ -202,6 +213,8 @@ async fn operate(
         BrokerAccess::Auto if in_a_pod => Access::Direct,
         BrokerAccess::Auto | BrokerAccess::PortForward => Access::PortForward(client.clone()),
     };
+    let access =
+        std::env::var_os("RIVVEN_TEST_ADDRESSES").map_or(access, |it| listed_in(it.into()));
     let recorder = metrics.clone();
     let brokers = Brokers::with_resync(
         access,

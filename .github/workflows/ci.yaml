@@ -22,15 +22,15 @@ jobs:
       # As root, because it installs packages and starts a Kubernetes.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
 
-  # Without the suite `benchmarks`, because a shared runner is not an idle machine.
+  # Without the two suites of benchmarks, because a shared runner is not an idle machine.
   long:
     if: github.event_name == 'schedule'
     strategy:
       fail-fast: false
       matrix:
-        suite: [model, broker, worker, statements, databases, cluster, serial, soak, machines, image]
+        suite: [proofs, model, broker, worker, statements, databases, cluster, serial, nodes, soak, machines, image]
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:

@@ -7,6 +7,10 @@ shift 3
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 for file in "$@"; do install -D "${file%%=*}" "$work/root${file#*=}"; done
+# The programs of an unoptimized build are linked with this machine's C library.
+for library in $(for file in "$@"; do ldd "${file%%=*}" 2>/dev/null || true; done | grep -o '/[^ ]*' | sort -u); do
+  install -D "$library" "$work/root$library"
+done
 cd "$work"
 mkdir -p image/blobs/sha256
 

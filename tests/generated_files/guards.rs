@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "# Guards
 
 A guard is a check that can block a step or refuse a spec. The status then shows its [reason](reasons.md).
 
-`cargo test -p rivven-fsm` checks the [properties](#properties) on generated sequences of events. `cargo xtask guards` switches off
+`cargo test --test fsm` checks the [properties](#properties) on generated sequences of events. `cargo xtask guards` switches off
 one guard at a time, and checks that the property beside it then fails. The order of steps, such as draining a broker before
 it is removed, is covered by the same properties, but cannot be switched off.
 ";

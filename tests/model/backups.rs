@@ -139,70 +139,6 @@ async fn one_time_backup_never_runs_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scheduled_backups_run_from_a_cron_job_and_are_reported() {
-    let nightly = json!({ "schedule": "0 3 * * *", "timeZone": "Europe/Berlin" });
-    let world = begun(&nightly, saved(12, 0)).await;
-    is(&world, "Ready", "AsWanted");
-    let cron_job = there(&world, "cronjobs.batch").unwrap()["spec"].clone();
-    assert_eq!(
-        (
-            &cron_job["schedule"],
-            &cron_job["timeZone"],
-            &cron_job["suspend"]
-        ),
-        (&json!("0 3 * * *"), &json!("Europe/Berlin"), &json!(false))
-    );
-    assert!(status(&world)["next"].is_string());
-
-    run(&world, "rivven-backup-b-1").await;
-    assert_eq!(made(&world), 2);
-    // The status reports lost records until a backup finds no new gaps.
-    backups_end(&world, saved(9, 3));
-    run(&world, "rivven-backup-b-2").await;
-    is(&world, "Degraded", "RecordsMissing");
-    assert_eq!(status(&world)["gaps"], 3);
-    run(&world, "rivven-backup-b-3").await;
-    is(&world, "Ready", "AsWanted");
-
-    backups_end(
-        &world,
-        Behaviour::EndsWith(1, "Error: access is denied".to_owned()),
-    );
-    run(&world, "rivven-backup-b-4").await;
-    is(&world, "Degraded", "BackupFailed");
-    let shown = status(&world);
-    assert_message(&shown, "access is denied");
-    assert_eq!(shown["gaps"], 3, "of the last one that succeeded");
-    backups_end(&world, saved(10, 3));
-    run(&world, "rivven-backup-b-5").await;
-    is(&world, "Ready", "AsWanted");
-
-    // No backup runs, because the model has no CronJob controller.
-    world.sim.advance(Duration::from_hours(30));
-    tokio::time::sleep(Duration::from_mins(1)).await;
-    world.settle().await.unwrap();
-    is(&world, "Degraded", "BackupOverdue");
-    change(&world, &json!({ "suspend": true }));
-    world.settle().await.unwrap();
-    is(&world, "Ready", "AsWanted");
-    assert_eq!(
-        there(&world, "cronjobs.batch").unwrap()["spec"]["suspend"],
-        true
-    );
-    change(&world, &json!({ "suspend": false }));
-    world.settle().await.unwrap();
-    is(&world, "Ready", "AsWanted");
-
-    let before = world.log().writes().0.len();
-    tokio::time::sleep(Duration::from_mins(10)).await;
-    assert_eq!(world.log().writes().0.len(), before, "silent at rest");
-    change(&world, &json!({ "schedule": Value::Null }));
-    world.settle().await.unwrap();
-    assert!(there(&world, "cronjobs.batch").is_none());
-    is(&world, "Ready", "AsWanted");
-}
-
-#[tokio::test(start_paused = true)]
 async fn invalid_spec_or_missing_secret_is_reported_and_creates_no_job() {
     let archive = json!({ "url": "s3://archive/x", "secretName": "keys" });
     let spec = json!({ "schedule": "every night", "destination": archive });
@@ -493,4 +429,73 @@ async fn records_missed_by_a_backup_are_reported_until_the_gap_is_confirmed() {
     world.settle().await.unwrap();
     is(&world, "Ready", "AsWanted");
     assert_eq!(status(&world)["gaps"], 0);
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn scheduled_backups_run_from_a_cron_job_and_are_reported() {
+        let nightly = json!({ "schedule": "0 3 * * *", "timeZone": "Europe/Berlin" });
+        let world = begun(&nightly, saved(12, 0)).await;
+        is(&world, "Ready", "AsWanted");
+        let cron_job = there(&world, "cronjobs.batch").unwrap()["spec"].clone();
+        assert_eq!(
+            (
+                &cron_job["schedule"],
+                &cron_job["timeZone"],
+                &cron_job["suspend"]
+            ),
+            (&json!("0 3 * * *"), &json!("Europe/Berlin"), &json!(false))
+        );
+        assert!(status(&world)["next"].is_string());
+
+        run(&world, "rivven-backup-b-1").await;
+        assert_eq!(made(&world), 2);
+        // The status reports lost records until a backup finds no new gaps.
+        backups_end(&world, saved(9, 3));
+        run(&world, "rivven-backup-b-2").await;
+        is(&world, "Degraded", "RecordsMissing");
+        assert_eq!(status(&world)["gaps"], 3);
+        run(&world, "rivven-backup-b-3").await;
+        is(&world, "Ready", "AsWanted");
+
+        backups_end(
+            &world,
+            Behaviour::EndsWith(1, "Error: access is denied".to_owned()),
+        );
+        run(&world, "rivven-backup-b-4").await;
+        is(&world, "Degraded", "BackupFailed");
+        let shown = status(&world);
+        assert_message(&shown, "access is denied");
+        assert_eq!(shown["gaps"], 3, "of the last one that succeeded");
+        backups_end(&world, saved(10, 3));
+        run(&world, "rivven-backup-b-5").await;
+        is(&world, "Ready", "AsWanted");
+
+        // No backup runs, because the model has no CronJob controller.
+        world.sim.advance(Duration::from_hours(30));
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        world.settle().await.unwrap();
+        is(&world, "Degraded", "BackupOverdue");
+        change(&world, &json!({ "suspend": true }));
+        world.settle().await.unwrap();
+        is(&world, "Ready", "AsWanted");
+        assert_eq!(
+            there(&world, "cronjobs.batch").unwrap()["spec"]["suspend"],
+            true
+        );
+        change(&world, &json!({ "suspend": false }));
+        world.settle().await.unwrap();
+        is(&world, "Ready", "AsWanted");
+
+        let before = world.log().writes().0.len();
+        tokio::time::sleep(Duration::from_mins(10)).await;
+        assert_eq!(world.log().writes().0.len(), before, "silent at rest");
+        change(&world, &json!({ "schedule": Value::Null }));
+        world.settle().await.unwrap();
+        assert!(there(&world, "cronjobs.batch").is_none());
+        is(&world, "Ready", "AsWanted");
+    }
 }

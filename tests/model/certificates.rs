@@ -44,54 +44,6 @@ async fn serving(tls: &Value) -> (World<Clustered>, Ca) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificate_renewal_and_ca_rotation_use_rolling_restarts() {
-    let (world, first) = serving(&json!({ "enabled": true, "certSecretName": "brokers" })).await;
-    assert_eq!(
-        condition(&world, "CertificateValid"),
-        (json!("True"), json!("AsWanted"))
-    );
-    world.apply(topic_of_x(
-        "orders",
-        &json!({ "partitions": 2, "replicationFactor": 3 }),
-    ));
-    world.settle().await.unwrap();
-    assert_eq!(
-        world.phase(TOPICS, "orders"),
-        "Ready",
-        "the operator speaks TLS to them"
-    );
-
-    let before = pods(&world);
-    put(&world, &first, NAMES, &first.pem());
-    restarted(&world, &before).await;
-
-    // If the CA changed in one step, restarted brokers and the others would not trust each other.
-    let (second, before) = (Ca::new("second"), pods(&world));
-    put(&world, &second, NAMES, &second.pem());
-    until_reason(&world, "CertificateNotTrusted").await;
-    world.settle().await.unwrap();
-    assert_eq!(status(&world)["phase"], "Ready");
-    assert_eq!(
-        condition(&world, "CertificateValid"),
-        (json!("False"), json!("CertificateNotTrusted"))
-    );
-    assert_eq!(pods(&world), before, "nobody was restarted");
-
-    // Changing the CA in three steps works.
-    let both = format!("{}{}", first.pem(), second.pem());
-    for (by, trusted) in [
-        (&first, both.as_str()),
-        (&second, both.as_str()),
-        (&second, &second.pem()),
-    ] {
-        let before = pods(&world);
-        put(&world, by, NAMES, trusted);
-        restarted(&world, &before).await;
-    }
-    assert_eq!(status(&world)["phase"], "Ready");
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_operator_presents_a_client_certificate_under_mutual_tls() {
     let world = World::<Clustered>::started();
     let (ca, clients) = (Ca::new("brokers"), Ca::new("clients"));
@@ -109,38 +61,6 @@ async fn the_operator_presents_a_client_certificate_under_mutual_tls() {
     world.apply(topic_of_x("orders", &json!({ "replicationFactor": 3 })));
     world.settle().await.unwrap();
     assert_eq!(world.phase(TOPICS, "orders"), "Ready");
-}
-
-#[tokio::test(start_paused = true)]
-async fn missing_or_invalid_certificate_is_reported_and_starts_no_broker() {
-    let world = World::<Clustered>::started();
-    let ca = Ca::new("ca");
-    world.apply(of(&json!({ "enabled": true, "certSecretName": "brokers" })));
-    until_reason(&world, "PrerequisiteMissing").await;
-    put(&world, &ca, "elsewhere.example", &ca.pem());
-    until_reason(&world, "CertificateInvalid").await;
-    assert_message(&status(&world), "rivven-x-0.rivven-x-headless");
-    assert!(pods(&world).is_empty());
-    put(&world, &ca, NAMES, &ca.pem());
-    as_wanted(&world).await;
-
-    // A deleted or invalid Secret does not affect running brokers.
-    let before = pods(&world);
-    world.secret("brokers", &[("tls.crt", "nothing")]);
-    until_reason(&world, "CertificateInvalid").await;
-    world.delete("secrets", "brokers");
-    until_reason(&world, "PrerequisiteMissing").await;
-    world.settle().await.unwrap();
-    assert_eq!(
-        (status(&world)["phase"].clone(), pods(&world)),
-        (json!("Ready"), before)
-    );
-
-    // Members address each other by URL, so TLS cannot be switched off in a running cluster.
-    put(&world, &ca, NAMES, &ca.pem());
-    change(&world, &json!({ "tls": { "enabled": false } }));
-    until_reason(&world, "TlsSwitchRefused").await;
-    assert_eq!(status(&world)["phase"], "Ready");
 }
 
 #[tokio::test(start_paused = true)]
@@ -246,49 +166,135 @@ async fn an_expired_ca_or_a_deleted_secret_makes_the_certificate_invalid() {
     reports("PrerequisiteMissing", "Secret brokers does not exist").await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn tls_misconfiguration_of_a_worker_is_reported_on_its_connect() {
-    let (ca, other) = (Ca::new("ca"), Ca::new("other"));
-    let world = serving_mutual_tls(World::new(1), &ca).await;
-    let valid = || {
-        let status = world.status("rivvenconnects.rivven.io", "p");
-        crate::support::condition(&status, "CertificateValid")
-    };
-    let mut spec = json!({
-        "image": "localhost/rivven-worker", "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }],
-    });
-    world.apply(crate::support::connect(&spec));
-    world.pass(20).await;
-    assert!(
-        valid().to_string().contains("serves only TLS"),
-        "{}",
-        valid()
-    );
-    for (index, (days, by, trusted, expected)) in [
-        (-1, &ca, &ca, "expired at"),
-        (3, &ca, &ca, "expires at"),
-        (99, &other, &ca, "the brokers do not accept its certificate"),
-        (
-            99,
-            &ca,
-            &other,
-            "workers do not accept the brokers' certificate",
-        ),
-        (99, &ca, &ca, "null"),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let name = format!("worker-{index}");
-        let issued = by.issue_valid(&["worker"], expiring(&world, days * DAY));
-        world.secret(&name, &issued.trusting(&trusted.pem()).data());
-        spec["tls"] = json!({ "enabled": true, "certSecretName": name });
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn certificate_renewal_and_ca_rotation_use_rolling_restarts() {
+        let (world, first) =
+            serving(&json!({ "enabled": true, "certSecretName": "brokers" })).await;
+        assert_eq!(
+            condition(&world, "CertificateValid"),
+            (json!("True"), json!("AsWanted"))
+        );
+        world.apply(topic_of_x(
+            "orders",
+            &json!({ "partitions": 2, "replicationFactor": 3 }),
+        ));
+        world.settle().await.unwrap();
+        assert_eq!(
+            world.phase(TOPICS, "orders"),
+            "Ready",
+            "the operator speaks TLS to them"
+        );
+
+        let before = pods(&world);
+        put(&world, &first, NAMES, &first.pem());
+        restarted(&world, &before).await;
+
+        // If the CA changed in one step, restarted brokers and the others would not trust each other.
+        let (second, before) = (Ca::new("second"), pods(&world));
+        put(&world, &second, NAMES, &second.pem());
+        until_reason(&world, "CertificateNotTrusted").await;
+        world.settle().await.unwrap();
+        assert_eq!(status(&world)["phase"], "Ready");
+        assert_eq!(
+            condition(&world, "CertificateValid"),
+            (json!("False"), json!("CertificateNotTrusted"))
+        );
+        assert_eq!(pods(&world), before, "nobody was restarted");
+
+        // Changing the CA in three steps works.
+        let both = format!("{}{}", first.pem(), second.pem());
+        for (by, trusted) in [
+            (&first, both.as_str()),
+            (&second, both.as_str()),
+            (&second, &second.pem()),
+        ] {
+            let before = pods(&world);
+            put(&world, by, NAMES, trusted);
+            restarted(&world, &before).await;
+        }
+        assert_eq!(status(&world)["phase"], "Ready");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_or_invalid_certificate_is_reported_and_starts_no_broker() {
+        let world = World::<Clustered>::started();
+        let ca = Ca::new("ca");
+        world.apply(of(&json!({ "enabled": true, "certSecretName": "brokers" })));
+        until_reason(&world, "PrerequisiteMissing").await;
+        put(&world, &ca, "elsewhere.example", &ca.pem());
+        until_reason(&world, "CertificateInvalid").await;
+        assert_message(&status(&world), "rivven-x-0.rivven-x-headless");
+        assert!(pods(&world).is_empty());
+        put(&world, &ca, NAMES, &ca.pem());
+        as_wanted(&world).await;
+
+        // A deleted or invalid Secret does not affect running brokers.
+        let before = pods(&world);
+        world.secret("brokers", &[("tls.crt", "nothing")]);
+        until_reason(&world, "CertificateInvalid").await;
+        world.delete("secrets", "brokers");
+        until_reason(&world, "PrerequisiteMissing").await;
+        world.settle().await.unwrap();
+        assert_eq!(
+            (status(&world)["phase"].clone(), pods(&world)),
+            (json!("Ready"), before)
+        );
+
+        // Members address each other by URL, so TLS cannot be switched off in a running cluster.
+        put(&world, &ca, NAMES, &ca.pem());
+        change(&world, &json!({ "tls": { "enabled": false } }));
+        until_reason(&world, "TlsSwitchRefused").await;
+        assert_eq!(status(&world)["phase"], "Ready");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tls_misconfiguration_of_a_worker_is_reported_on_its_connect() {
+        let (ca, other) = (Ca::new("ca"), Ca::new("other"));
+        let world = serving_mutual_tls(World::new(1), &ca).await;
+        let valid = || {
+            let status = world.status("rivvenconnects.rivven.io", "p");
+            crate::support::condition(&status, "CertificateValid")
+        };
+        let mut spec = json!({
+            "image": "localhost/rivven-worker", "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }],
+        });
         world.apply(crate::support::connect(&spec));
         world.pass(20).await;
         assert!(
-            valid().to_string().contains(expected),
-            "{expected}: {}",
+            valid().to_string().contains("serves only TLS"),
+            "{}",
             valid()
         );
+        for (index, (days, by, trusted, expected)) in [
+            (-1, &ca, &ca, "expired at"),
+            (3, &ca, &ca, "expires at"),
+            (99, &other, &ca, "the brokers do not accept its certificate"),
+            (
+                99,
+                &ca,
+                &other,
+                "workers do not accept the brokers' certificate",
+            ),
+            (99, &ca, &ca, "null"),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let name = format!("worker-{index}");
+            let issued = by.issue_valid(&["worker"], expiring(&world, days * DAY));
+            world.secret(&name, &issued.trusting(&trusted.pem()).data());
+            spec["tls"] = json!({ "enabled": true, "certSecretName": name });
+            world.apply(crate::support::connect(&spec));
+            world.pass(20).await;
+            assert!(
+                valid().to_string().contains(expected),
+                "{expected}: {}",
+                valid()
+            );
+        }
     }
 }

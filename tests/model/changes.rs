@@ -87,28 +87,6 @@ fn break_only_the_broker(world: &World, behaviour: Behaviour) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_cannot_start_is_refused_at_once_and_the_broker_keeps_running() {
-    let world = running().await;
-    world.behave(mistakes);
-    close_windows(&world).await;
-    let (before, uid) = (template(&world), broker(&world));
-    for (field, value, reason) in wrong_specs() {
-        change(&world, &json!({ field: value }));
-        world.pass(40).await;
-        assert_phase(&status(&world), "Ready", reason);
-        assert!(
-            message(&world).starts_with(&format!("{field}: ")),
-            "{}",
-            message(&world)
-        );
-        assert_eq!((&template(&world), &broker(&world)), (&before, &uid));
-        change(&world, &json!({ field: null }));
-        reports(&world, "AsWanted").await;
-        assert!(world.list("jobs.batch").is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_refused_change_stays_refused_after_pod_loss_and_applies_once_it_is_possible() {
     let world = running().await;
     world.behave(mistakes);
@@ -146,43 +124,6 @@ async fn the_broker_keeps_running_if_its_new_pod_becomes_forbidden_after_the_che
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_misses_its_start_deadline_is_rolled_back_to_the_last_working_spec() {
-    for behaviour in [
-        Behaviour::Unschedulable("volume node affinity conflict".to_owned()),
-        Behaviour::Forbidden("only for the controller".to_owned()),
-        Behaviour::Creating,
-        Behaviour::CrashLoop("no such level".to_owned()),
-    ] {
-        let mut world = running().await;
-        break_only_the_broker(&world, behaviour.clone());
-        let before = template(&world);
-        change(
-            &world,
-            &json!({ "config": { "logLevel": "debug", "logRetentionHours": 999 } }),
-        );
-        world.pass(360).await;
-        let reported = status(&world);
-        assert_phase(&reported, "Ready", "RolloutHalted");
-        assert_eq!(template(&world), before);
-        let set = world.list(SETS)[0].to_string();
-        assert!(
-            set.contains(r#"logRetentionHours\":999"#),
-            "a longer retention stays"
-        );
-
-        // A new operator process does not retry the change, but a user can request a retry.
-        let uid = broker(&world);
-        world.image = "operator:next";
-        restart_operator(&mut world).await;
-        world.pass(60).await;
-        assert_eq!(broker(&world), uid);
-        world.behave(|_| Some(Behaviour::Ok));
-        world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
-        as_wanted(&world).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_version_is_rolled_back_only_if_it_never_started() {
     for (first, reason) in [
         (Behaviour::ImagePullFails, "RolloutHalted"),
@@ -216,48 +157,6 @@ async fn the_pod_check_can_be_skipped() {
     reports(&world, "PodCheckFailed").await;
     world.annotate(CLUSTERS, "x", "rivven.io/skip-pod-check", Some("true"));
     restarted(&world, &before).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_broker_starts_again_if_its_volume_does_not_grow() {
-    for (storage, seconds, cause) in [
-        (VolumeBehaviour::NoResizer, 240, "no resizer"),
-        (VolumeBehaviour::Stuck, 960, "overdue"),
-        (VolumeBehaviour::Failing, 960, "overdue"),
-    ] {
-        let mut world = running().await;
-        world.sim.volumes(storage);
-        change(&world, &json!({ "storage": { "size": "2Gi" } }));
-        world.pass(seconds - 120).await;
-        assert_eq!(broker(&world), None, "{storage:?}");
-        world.pass(120).await;
-        let reported = status(&world);
-        assert_eq!(
-            [&reported["ready"], &reported["reason"]],
-            ["1/1", "VolumeCannotExpand"]
-        );
-        assert!(message(&world).contains(cause), "{}", message(&world));
-
-        let uid = broker(&world);
-        restart_operator(&mut world).await;
-        change(&world, &json!({ "storage": { "size": "1Gi" } }));
-        reports(&world, "AsWanted").await;
-        assert_eq!(broker(&world), uid);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_broker_with_a_full_disk_stays_stopped_while_its_expansion_is_pending() {
-    let world = running().await;
-    world.sim.volumes(VolumeBehaviour::Failing);
-    change(&world, &json!({ "storage": { "size": "2Gi" } }));
-    world.pass(960).await;
-    assert!(broker(&world).is_some());
-    world.fleet.refuse_writes(Some("No space left on device"));
-    world.pass(100).await;
-    assert_eq!(broker(&world), None);
-    world.pass(1000).await;
-    assert_eq!(broker(&world), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -353,4 +252,110 @@ async fn a_larger_pod_must_fit_the_node_of_the_broker_or_as_a_whole_another_that
         &over(memory("9Gi"), &json!({ "nodeSelector": null })),
     );
     until(&world, "accepted", |_| template(&world) != before.0).await;
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_that_cannot_start_is_refused_at_once_and_the_broker_keeps_running() {
+        let world = running().await;
+        world.behave(mistakes);
+        close_windows(&world).await;
+        let (before, uid) = (template(&world), broker(&world));
+        for (field, value, reason) in wrong_specs() {
+            change(&world, &json!({ field: value }));
+            world.pass(40).await;
+            assert_phase(&status(&world), "Ready", reason);
+            assert!(
+                message(&world).starts_with(&format!("{field}: ")),
+                "{}",
+                message(&world)
+            );
+            assert_eq!((&template(&world), &broker(&world)), (&before, &uid));
+            change(&world, &json!({ field: null }));
+            reports(&world, "AsWanted").await;
+            assert!(world.list("jobs.batch").is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_misses_its_start_deadline_is_rolled_back_to_the_last_working_spec() {
+        for behaviour in [
+            Behaviour::Unschedulable("volume node affinity conflict".to_owned()),
+            Behaviour::Forbidden("only for the controller".to_owned()),
+            Behaviour::Creating,
+            Behaviour::CrashLoop("no such level".to_owned()),
+        ] {
+            let mut world = running().await;
+            break_only_the_broker(&world, behaviour.clone());
+            let before = template(&world);
+            change(
+                &world,
+                &json!({ "config": { "logLevel": "debug", "logRetentionHours": 999 } }),
+            );
+            world.pass(360).await;
+            let reported = status(&world);
+            assert_phase(&reported, "Ready", "RolloutHalted");
+            assert_eq!(template(&world), before);
+            let set = world.list(SETS)[0].to_string();
+            assert!(
+                set.contains(r#"logRetentionHours\":999"#),
+                "a longer retention stays"
+            );
+
+            // A new operator process does not retry the change, but a user can request a retry.
+            let uid = broker(&world);
+            world.image = "operator:next";
+            restart_operator(&mut world).await;
+            world.pass(60).await;
+            assert_eq!(broker(&world), uid);
+            world.behave(|_| Some(Behaviour::Ok));
+            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+            as_wanted(&world).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_starts_again_if_its_volume_does_not_grow() {
+        for (storage, seconds, cause) in [
+            (VolumeBehaviour::NoResizer, 240, "no resizer"),
+            (VolumeBehaviour::Stuck, 960, "overdue"),
+            (VolumeBehaviour::Failing, 960, "overdue"),
+        ] {
+            let mut world = running().await;
+            world.sim.volumes(storage);
+            change(&world, &json!({ "storage": { "size": "2Gi" } }));
+            world.pass(seconds - 120).await;
+            assert_eq!(broker(&world), None, "{storage:?}");
+            world.pass(120).await;
+            let reported = status(&world);
+            assert_eq!(
+                [&reported["ready"], &reported["reason"]],
+                ["1/1", "VolumeCannotExpand"]
+            );
+            assert!(message(&world).contains(cause), "{}", message(&world));
+
+            let uid = broker(&world);
+            restart_operator(&mut world).await;
+            change(&world, &json!({ "storage": { "size": "1Gi" } }));
+            reports(&world, "AsWanted").await;
+            assert_eq!(broker(&world), uid);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_with_a_full_disk_stays_stopped_while_its_expansion_is_pending() {
+        let world = running().await;
+        world.sim.volumes(VolumeBehaviour::Failing);
+        change(&world, &json!({ "storage": { "size": "2Gi" } }));
+        world.pass(960).await;
+        assert!(broker(&world).is_some());
+        world.fleet.refuse_writes(Some("No space left on device"));
+        world.pass(100).await;
+        assert_eq!(broker(&world), None);
+        world.pass(1000).await;
+        assert_eq!(broker(&world), None);
+    }
 }

@@ -102,22 +102,27 @@ fn put_certificates(world: &World<Fleet>) {
     world.secret("clients", &[("ca.crt", &Ca::new("clients").pem())]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn external_access_is_reported_as_open_unless_mutual_tls_is_enabled() {
-    let world = World::<Fleet>::started();
-    put_certificates(&world);
-    let spec = json!({ "replicas": 1, "externalAccess": { "type": "NodePort" } });
-    world.apply_and_settle(cluster(&spec)).await;
-    assert_eq!(reported(&world).as_deref(), Some("OpenToOutside"));
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-    // TLS alone admits every client.
-    for (client_ca, reason) in [
-        (None, Some("OpenToOutside")),
-        (Some("clients"), None),
-        (None, Some("OpenToOutside")),
-    ] {
-        let tls = json!({ "enabled": true, "certSecretName": "brokers", "clientCaSecretName": client_ca });
-        changed(&world, json!({ "tls": tls })).await;
-        assert_eq!(reported(&world).as_deref(), reason, "{:#}", status(&world));
+    #[tokio::test(start_paused = true)]
+    async fn external_access_is_reported_as_open_unless_mutual_tls_is_enabled() {
+        let world = World::<Fleet>::started();
+        put_certificates(&world);
+        let spec = json!({ "replicas": 1, "externalAccess": { "type": "NodePort" } });
+        world.apply_and_settle(cluster(&spec)).await;
+        assert_eq!(reported(&world).as_deref(), Some("OpenToOutside"));
+
+        // TLS alone admits every client.
+        for (client_ca, reason) in [
+            (None, Some("OpenToOutside")),
+            (Some("clients"), None),
+            (None, Some("OpenToOutside")),
+        ] {
+            let tls = json!({ "enabled": true, "certSecretName": "brokers", "clientCaSecretName": client_ca });
+            changed(&world, json!({ "tls": tls })).await;
+            assert_eq!(reported(&world).as_deref(), reason, "{:#}", status(&world));
+        }
     }
 }

@@ -67,29 +67,6 @@ async fn a_pod_is_resized_in_place_outside_the_maintenance_window_and_is_up_to_d
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deferred_resize_waits_and_an_infeasible_resize_restarts_the_pod() {
-    for (reason, reported) in [
-        ("Deferred", "ResizeDeferred"),
-        ("Infeasible", "OutsideMaintenanceWindow"),
-    ] {
-        let world = limited().await;
-        let before = pods(&world);
-        world.edit("pods", "rivven-x-0", |pod| {
-            pod["status"]["containerStatuses"][0]["resources"] = memory("1Gi")["resources"].take();
-            pod["status"]["conditions"]
-                .as_array_mut()
-                .unwrap()
-                .push(json!({ "type": "PodResizePending", "status": "True", "reason": reason }));
-        });
-        change(&world, &memory("2Gi"));
-        reports(&world, reported).await;
-        assert_eq!(world.phase(TOPICS, "orders"), "Ready");
-        changed(&world, json!({ "maintenanceWindows": null })).await;
-        assert_eq!(pods(&world) == before, reason == "Deferred");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_resize_restarts_the_pod_on_older_kubernetes_or_for_a_lower_memory_limit() {
     for size in ["2Gi", "512Mi"] {
         let mut world = limited().await;
@@ -261,6 +238,34 @@ async fn a_transition_to_degraded_is_logged_as_a_warning() {
             assert!(line.contains(" WARN "), "{line}");
         } else if line.contains(" -> Ready: ") {
             assert!(line.contains(" INFO "), "{line}");
+        }
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_resize_waits_and_an_infeasible_resize_restarts_the_pod() {
+        for (reason, reported) in [
+            ("Deferred", "ResizeDeferred"),
+            ("Infeasible", "OutsideMaintenanceWindow"),
+        ] {
+            let world = limited().await;
+            let before = pods(&world);
+            world.edit("pods", "rivven-x-0", |pod| {
+                pod["status"]["containerStatuses"][0]["resources"] =
+                    memory("1Gi")["resources"].take();
+                pod["status"]["conditions"].as_array_mut().unwrap().push(
+                    json!({ "type": "PodResizePending", "status": "True", "reason": reason }),
+                );
+            });
+            change(&world, &memory("2Gi"));
+            reports(&world, reported).await;
+            assert_eq!(world.phase(TOPICS, "orders"), "Ready");
+            changed(&world, json!({ "maintenanceWindows": null })).await;
+            assert_eq!(pods(&world) == before, reason == "Deferred");
         }
     }
 }

@@ -183,35 +183,6 @@ async fn foreign_service_is_reported_and_left_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn external_services_follow_scaling_and_are_deleted_after_their_brokers() {
-    let spec =
-        json!({ "replicas": 3, "version": "0.1.0", "externalAccess": { "type": "NodePort" } });
-    let world = serving::<Clustered>(&spec).await;
-    changed(&world, json!({ "replicas": 4 })).await;
-    assert!((0..4).all(|ordinal| service(&world, ordinal).is_some()));
-    assert_in_phase(&status(&world), "Ready");
-    changed(&world, json!({ "replicas": 3 })).await;
-    assert_eq!(
-        (service(&world, 3), status(&world)["phase"].clone()),
-        (None, json!("Ready"))
-    );
-    assert!((0..3).all(|ordinal| service(&world, ordinal).is_some()));
-    let history = world.sim.history();
-    let gone = |resource: &str, name: &str| {
-        let key = world.sim.key(resource, "default", name);
-        history
-            .iter()
-            .filter(|change| change.key == key && change.after.is_none())
-            .map(|change| change.version)
-            .max()
-    };
-    assert!(
-        gone("pods", "rivven-x-3") < gone("services", "rivven-x-3-ext"),
-        "the broker first"
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn forbidden_ingress_is_reported_and_does_not_block_brokers() {
     let mut world = World::<Clustered>::new(1);
     let session = world.start(|_| {});
@@ -233,4 +204,38 @@ async fn forbidden_ingress_is_reported_and_does_not_block_brokers() {
     assert_eq!(sizes.collect::<Vec<_>>(), vec![json!("20Gi"); 3]);
     let reported = status(&world);
     assert_phase(&reported, "Degraded", "StepFailed");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn external_services_follow_scaling_and_are_deleted_after_their_brokers() {
+        let spec =
+            json!({ "replicas": 3, "version": "0.1.0", "externalAccess": { "type": "NodePort" } });
+        let world = serving::<Clustered>(&spec).await;
+        changed(&world, json!({ "replicas": 4 })).await;
+        assert!((0..4).all(|ordinal| service(&world, ordinal).is_some()));
+        assert_in_phase(&status(&world), "Ready");
+        changed(&world, json!({ "replicas": 3 })).await;
+        assert_eq!(
+            (service(&world, 3), status(&world)["phase"].clone()),
+            (None, json!("Ready"))
+        );
+        assert!((0..3).all(|ordinal| service(&world, ordinal).is_some()));
+        let history = world.sim.history();
+        let gone = |resource: &str, name: &str| {
+            let key = world.sim.key(resource, "default", name);
+            history
+                .iter()
+                .filter(|change| change.key == key && change.after.is_none())
+                .map(|change| change.version)
+                .max()
+        };
+        assert!(
+            gone("pods", "rivven-x-3") < gone("services", "rivven-x-3-ext"),
+            "the broker first"
+        );
+    }
 }

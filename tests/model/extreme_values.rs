@@ -141,33 +141,6 @@ async fn survives(world: &World, case: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn annotations_labels_and_statuses_cause_no_panic() {
-    let worlds = if crate::level::is_long() { 12 } else { 3 };
-    let rng_seed = RngSeed::Fixed(seed(worlds));
-    let mut random = Random(TestRunner::new(Config {
-        rng_seed,
-        ..Config::default()
-    }));
-    for nth in 0..worlds {
-        let world = one_of_each().await;
-        // Some annotations are read only while the spec is refused or a change is in progress.
-        let size = ["1Gi", "1Mi", "2Gi"][random.below(3)];
-        change(&world, &json!({ "storage": { "size": size } }));
-        for round in 0..ROUNDS {
-            for resource in EACH.map(|(resource, _)| resource).into_iter().chain(OWNED) {
-                for object in world.list(resource) {
-                    let name = object["metadata"]["name"].as_str().unwrap();
-                    world.edit(resource, name, |object| {
-                        random.damage(object, OWNED.contains(&resource));
-                    });
-                }
-            }
-            survives(&world, &format!("world {nth}, round {round}")).await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn huge_broker_counts_and_ordinals_cause_no_long_loop() {
     let world = one_of_each().await;
     let claim = world.get(CLAIMS, "data-rivven-x-0");
@@ -180,4 +153,36 @@ async fn huge_broker_counts_and_ordinals_cause_no_long_loop() {
     survives(&world, "a claim and a spec").await;
     world.settle().await.unwrap();
     assert_eq!(crate::support::status(&world)["ready"], "1/1");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn annotations_labels_and_statuses_cause_no_panic() {
+        let worlds = if crate::level::is_long() { 12 } else { 3 };
+        let rng_seed = RngSeed::Fixed(seed(worlds));
+        let mut random = Random(TestRunner::new(Config {
+            rng_seed,
+            ..Config::default()
+        }));
+        for nth in 0..worlds {
+            let world = one_of_each().await;
+            // Some annotations are read only while the spec is refused or a change is in progress.
+            let size = ["1Gi", "1Mi", "2Gi"][random.below(3)];
+            change(&world, &json!({ "storage": { "size": size } }));
+            for round in 0..ROUNDS {
+                for resource in EACH.map(|(resource, _)| resource).into_iter().chain(OWNED) {
+                    for object in world.list(resource) {
+                        let name = object["metadata"]["name"].as_str().unwrap();
+                        world.edit(resource, name, |object| {
+                            random.damage(object, OWNED.contains(&resource));
+                        });
+                    }
+                }
+                survives(&world, &format!("world {nth}, round {round}")).await;
+            }
+        }
+    }
 }

@@ -42,75 +42,6 @@ fn order(world: &World<Clustered>) -> (Vec<String>, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rollout_waits_while_a_replica_lags() {
-    let world = serving().await;
-    let (followers, _) = order(&world);
-    world
-        .fleet
-        .fault(&followers[1], &json!({ "lag_ms": 3_600_000 }))
-        .await;
-    let before = pods(&world);
-    until_reason(&world, "ReplicaOutOfSync").await;
-    assert_eq!(status(&world)["phase"], "Degraded");
-    roll(&world);
-    until(&world, "told who waits", |status| {
-        let waits = |broker: &&Value| {
-            broker["name"] == json!(followers[0]) && broker["blockedBy"].is_array()
-        };
-        items(&status["brokers"]).any(|broker| waits(&broker))
-    })
-    .await;
-    world.pass(120).await;
-    assert_eq!(pods(&world), before, "nobody was restarted for two minutes");
-    world
-        .fleet
-        .fault(&followers[1], &json!({ "clear": true }))
-        .await;
-    until(&world, "rolled", |status| {
-        status["reason"] == "AsWanted" && pods(&world).iter().all(|uid| !before.contains(uid))
-    })
-    .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_that_refuses_to_transfer_leadership_is_reported_and_not_restarted() {
-    let world = serving().await;
-    let (_, leader) = order(&world);
-    let uid = |world: &World<Clustered>| world.get("pods", &leader)["metadata"]["uid"].clone();
-    let before = uid(&world);
-    world
-        .fleet
-        .fault(&leader, &json!({ "refuse": "/api/v1/transfer-leadership" }))
-        .await;
-    roll(&world);
-    until_reason(&world, "StepFailed").await;
-    let metrics = world.scrape();
-    assert!(
-        metrics.contains(r#"name="x",phase="Degraded"} 1"#),
-        "as the status: {metrics}"
-    );
-    assert!(
-        metrics.contains(r#"name="x",type="Ready",status="False",reason="StepFailed"} 1"#),
-        "{metrics}"
-    );
-    assert!(
-        status(&world)["message"]
-            .as_str()
-            .unwrap()
-            .starts_with("TransferController"),
-        "{:#}",
-        status(&world)
-    );
-    assert_eq!(
-        (status(&world)["phase"].clone(), uid(&world)),
-        (json!("Degraded"), before.clone())
-    );
-    world.fleet.fault(&leader, &json!({ "clear": true })).await;
-    as_wanted(&world).await;
-    assert_ne!(uid(&world), before);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_failed_step_counts_the_transition_out_of_ready_once_in_the_metrics() {
     let mut world: World = World::new(1);
     let session = world.start(|_| {});
@@ -129,4 +60,78 @@ async fn a_failed_step_counts_the_transition_out_of_ready_once_in_the_metrics() 
         .filter(|line| line.contains(r#"from="Ready""#));
     let counts = exits.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok());
     assert_eq!(counts.sum::<u32>(), 1, "{metrics}");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn rollout_waits_while_a_replica_lags() {
+        let world = serving().await;
+        let (followers, _) = order(&world);
+        world
+            .fleet
+            .fault(&followers[1], &json!({ "lag_ms": 3_600_000 }))
+            .await;
+        let before = pods(&world);
+        until_reason(&world, "ReplicaOutOfSync").await;
+        assert_eq!(status(&world)["phase"], "Degraded");
+        roll(&world);
+        until(&world, "told who waits", |status| {
+            let waits = |broker: &&Value| {
+                broker["name"] == json!(followers[0]) && broker["blockedBy"].is_array()
+            };
+            items(&status["brokers"]).any(|broker| waits(&broker))
+        })
+        .await;
+        world.pass(120).await;
+        assert_eq!(pods(&world), before, "nobody was restarted for two minutes");
+        world
+            .fleet
+            .fault(&followers[1], &json!({ "clear": true }))
+            .await;
+        until(&world, "rolled", |status| {
+            status["reason"] == "AsWanted" && pods(&world).iter().all(|uid| !before.contains(uid))
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_refuses_to_transfer_leadership_is_reported_and_not_restarted() {
+        let world = serving().await;
+        let (_, leader) = order(&world);
+        let uid = |world: &World<Clustered>| world.get("pods", &leader)["metadata"]["uid"].clone();
+        let before = uid(&world);
+        world
+            .fleet
+            .fault(&leader, &json!({ "refuse": "/api/v1/transfer-leadership" }))
+            .await;
+        roll(&world);
+        until_reason(&world, "StepFailed").await;
+        let metrics = world.scrape();
+        assert!(
+            metrics.contains(r#"name="x",phase="Degraded"} 1"#),
+            "as the status: {metrics}"
+        );
+        assert!(
+            metrics.contains(r#"name="x",type="Ready",status="False",reason="StepFailed"} 1"#),
+            "{metrics}"
+        );
+        assert!(
+            status(&world)["message"]
+                .as_str()
+                .unwrap()
+                .starts_with("TransferController"),
+            "{:#}",
+            status(&world)
+        );
+        assert_eq!(
+            (status(&world)["phase"].clone(), uid(&world)),
+            (json!("Degraded"), before.clone())
+        );
+        world.fleet.fault(&leader, &json!({ "clear": true })).await;
+        as_wanted(&world).await;
+        assert_ne!(uid(&world), before);
+    }
 }

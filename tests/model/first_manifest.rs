@@ -86,38 +86,6 @@ async fn the_refusal_of_a_topic_names_both_fields() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_edit_repairs_a_crashing_cluster_and_its_unused_claims_are_named() {
-    let world = crashing().await;
-    assert_message(&status(&world), FACTORS);
-    change(&world, &single("latest"));
-    reports(&world, "AsWanted").await;
-    world.pass(60).await;
-    assert_message(
-        &status(&world),
-        "kubectl delete pvc -n default data-rivven-x-1 data-rivven-x-2",
-    );
-    assert_eq!(
-        [CLAIMS, JOBS, "pods"].map(|it| world.list(it).len()),
-        [3, 0, 1]
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_whose_volumes_may_hold_records_does_not_become_standalone() {
-    for annotation in ["rivven.io/formed", "rivven.io/adopt-volumes"] {
-        let world = crashing().await;
-        world.annotate(CLUSTERS, "x", annotation, Some("true"));
-        change(&world, &single("latest"));
-        world.pass(30).await;
-        assert_eq!(
-            world.get(SETS, "rivven-x")["spec"]["replicas"],
-            3,
-            "{annotation}"
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn one_edit_replaces_a_version_that_is_not_released() {
     let world: World = World::started();
     let missing = Behaviour::Waits("rivven", "ImagePullBackOff");
@@ -142,4 +110,41 @@ async fn a_cluster_quotes_the_quota_that_refuses_the_pod_of_its_restore() {
     world.pass(45).await;
     assert_phase(&status(&world), "Degraded", "PodRefused");
     assert_message(&status(&world), "failed quota: q");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_edit_repairs_a_crashing_cluster_and_its_unused_claims_are_named() {
+        let world = crashing().await;
+        assert_message(&status(&world), FACTORS);
+        change(&world, &single("latest"));
+        reports(&world, "AsWanted").await;
+        world.pass(60).await;
+        assert_message(
+            &status(&world),
+            "kubectl delete pvc -n default data-rivven-x-1 data-rivven-x-2",
+        );
+        assert_eq!(
+            [CLAIMS, JOBS, "pods"].map(|it| world.list(it).len()),
+            [3, 0, 1]
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cluster_whose_volumes_may_hold_records_does_not_become_standalone() {
+        for annotation in ["rivven.io/formed", "rivven.io/adopt-volumes"] {
+            let world = crashing().await;
+            world.annotate(CLUSTERS, "x", annotation, Some("true"));
+            change(&world, &single("latest"));
+            world.pass(30).await;
+            assert_eq!(
+                world.get(SETS, "rivven-x")["spec"]["replicas"],
+                3,
+                "{annotation}"
+            );
+        }
+    }
 }

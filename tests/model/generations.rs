@@ -120,55 +120,6 @@ async fn an_operator_upgrade_writes_nothing_and_reports_why_a_restart_is_advised
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_requested_restart_upgrades_the_pods_to_the_newest_pod_template() {
-    type Ask = fn(&World<Fleet>);
-    let asks: [(&str, Ask); 3] = [
-        ("the annotation", |world| {
-            annotate(world, "rivven.io/restarted-at", "now");
-        }),
-        ("a setting", |world| {
-            change(world, &json!({ "config": { "logLevel": "warn" } }));
-        }),
-        ("a volume for which the broker is stopped", |world| {
-            change(world, &json!({ "storage": { "size": "2Gi" } }));
-        }),
-    ];
-    for (what, ask) in asks {
-        let world = upgraded::<Fleet>(ALONE).await;
-        let before = pods(&world);
-        ask(&world);
-        world.settle().await.unwrap();
-        assert_eq!(
-            status(&world)["reason"],
-            "AsWanted",
-            "{what}: {:#}",
-            status(&world)
-        );
-        assert!(
-            is_safe(&world) && advice(&world).is_none(),
-            "{what}: {:#}",
-            status(&world)
-        );
-        let made = world
-            .log()
-            .0
-            .iter()
-            .filter(|entry| entry.subresource == "eviction")
-            .count();
-        assert!(
-            pods(&world) != before && made <= 1,
-            "{what}: restarted once"
-        );
-        // The next operator process changes nothing.
-        let after = (set(&world), pods(&world));
-        let mut world = world;
-        world.restart();
-        world.settle().await.unwrap();
-        assert_eq!((set(&world), pods(&world)), after, "{what}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn change_without_restart_keeps_the_old_pod_template() {
     let world = upgraded::<Fleet>(ALONE).await;
     let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));
@@ -198,62 +149,6 @@ async fn change_without_restart_keeps_the_old_pod_template() {
         (&template, before)
     );
     assert!(advice(&world).is_some());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_halted_rollout_is_reverted_to_the_old_pod_template() {
-    let mut world = upgraded::<Clustered>(OWN_BUILD).await;
-    assert!(
-        written(&world).is_empty() && advice(&world).is_some(),
-        "{:?}",
-        written(&world)
-    );
-    let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));
-    world.sim.behave_image(
-        "localhost/broken:0.0.22",
-        Behaviour::CrashLoop("no such option".to_owned()),
-    );
-    change(&world, &json!({ "image": "localhost/broken" }));
-    let halted =
-        |status: &Value| items(&status["conditions"]).any(|c| c["reason"] == "RolloutHalted");
-    for _ in 0..600 {
-        if halted(&status(&world)) && set(&world)["spec"]["template"] == template {
-            break;
-        }
-        world.pass(1).await;
-    }
-    assert_eq!(
-        set(&world)["spec"]["template"],
-        template,
-        "{:#}",
-        status(&world)
-    );
-    // A new operator process does not retry the rollout.
-    world.restart();
-    world.pass(60).await;
-    assert!(
-        halted(&status(&world)) && set(&world)["spec"]["template"] == template,
-        "{:#}",
-        status(&world)
-    );
-    changed(&world, json!({ "image": "ghcr.io/hupe1980/rivven" })).await;
-    assert_reason(&status(&world), "AsWanted");
-    assert_eq!(set(&world)["spec"]["template"], template);
-    let untouched = pods(&world)
-        .iter()
-        .filter(|pod| before.contains(pod))
-        .count();
-    assert!(
-        untouched == 2 && !is_safe(&world) && advice(&world).is_some(),
-        "only the broken one was made anew"
-    );
-    annotate(&world, "rivven.io/restarted-at", "now");
-    world.settle().await.unwrap();
-    assert!(
-        is_safe(&world) && advice(&world).is_none(),
-        "{:#}",
-        status(&world)
-    );
 }
 
 /// A downgraded operator cannot render the pods of a newer one, so it leaves them unchanged.
@@ -290,4 +185,114 @@ async fn pods_from_a_newer_operator_are_kept_until_a_spec_change_restarts_them()
         template["spec"].get("hostname").is_none() && is_safe(&world),
         "{template:#}"
     );
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_requested_restart_upgrades_the_pods_to_the_newest_pod_template() {
+        type Ask = fn(&World<Fleet>);
+        let asks: [(&str, Ask); 3] = [
+            ("the annotation", |world| {
+                annotate(world, "rivven.io/restarted-at", "now");
+            }),
+            ("a setting", |world| {
+                change(world, &json!({ "config": { "logLevel": "warn" } }));
+            }),
+            ("a volume for which the broker is stopped", |world| {
+                change(world, &json!({ "storage": { "size": "2Gi" } }));
+            }),
+        ];
+        for (what, ask) in asks {
+            let world = upgraded::<Fleet>(ALONE).await;
+            let before = pods(&world);
+            ask(&world);
+            world.settle().await.unwrap();
+            assert_eq!(
+                status(&world)["reason"],
+                "AsWanted",
+                "{what}: {:#}",
+                status(&world)
+            );
+            assert!(
+                is_safe(&world) && advice(&world).is_none(),
+                "{what}: {:#}",
+                status(&world)
+            );
+            let made = world
+                .log()
+                .0
+                .iter()
+                .filter(|entry| entry.subresource == "eviction")
+                .count();
+            assert!(
+                pods(&world) != before && made <= 1,
+                "{what}: restarted once"
+            );
+            // The next operator process changes nothing.
+            let after = (set(&world), pods(&world));
+            let mut world = world;
+            world.restart();
+            world.settle().await.unwrap();
+            assert_eq!((set(&world), pods(&world)), after, "{what}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_halted_rollout_is_reverted_to_the_old_pod_template() {
+        let mut world = upgraded::<Clustered>(OWN_BUILD).await;
+        assert!(
+            written(&world).is_empty() && advice(&world).is_some(),
+            "{:?}",
+            written(&world)
+        );
+        let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));
+        world.sim.behave_image(
+            "localhost/broken:0.0.22",
+            Behaviour::CrashLoop("no such option".to_owned()),
+        );
+        change(&world, &json!({ "image": "localhost/broken" }));
+        let halted =
+            |status: &Value| items(&status["conditions"]).any(|c| c["reason"] == "RolloutHalted");
+        for _ in 0..600 {
+            if halted(&status(&world)) && set(&world)["spec"]["template"] == template {
+                break;
+            }
+            world.pass(1).await;
+        }
+        assert_eq!(
+            set(&world)["spec"]["template"],
+            template,
+            "{:#}",
+            status(&world)
+        );
+        // A new operator process does not retry the rollout.
+        world.restart();
+        world.pass(60).await;
+        assert!(
+            halted(&status(&world)) && set(&world)["spec"]["template"] == template,
+            "{:#}",
+            status(&world)
+        );
+        changed(&world, json!({ "image": "ghcr.io/hupe1980/rivven" })).await;
+        assert_reason(&status(&world), "AsWanted");
+        assert_eq!(set(&world)["spec"]["template"], template);
+        let untouched = pods(&world)
+            .iter()
+            .filter(|pod| before.contains(pod))
+            .count();
+        assert!(
+            untouched == 2 && !is_safe(&world) && advice(&world).is_some(),
+            "only the broken one was made anew"
+        );
+        annotate(&world, "rivven.io/restarted-at", "now");
+        world.settle().await.unwrap();
+        assert!(
+            is_safe(&world) && advice(&world).is_none(),
+            "{:#}",
+            status(&world)
+        );
+    }
 }

@@ -57,7 +57,7 @@ struct Argo {
 
 impl Argo {
     fn new() -> Self {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/argocd/argocd-cm.yaml");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/argocd/argocd-cm.yaml");
         let patch: BTreeMap<String, BTreeMap<String, String>> =
             serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
         let kind = |key: &str| {

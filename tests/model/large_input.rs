@@ -88,126 +88,139 @@ fn secret(world: &World, name: &str, data: &Value) {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn ten_thousand_patterns_on_ten_thousand_topics_do_not_block_a_thread() {
-    let world = with_topics(10_000).await;
-    let sinks = sinks(|sink| {
-        (0..100)
-            .map(|nth| format!("*a*{sink:02}{nth:02}"))
-            .collect()
-    });
-    world.apply(connect(&json!({ "replicas": 10, "sinks": sinks })));
-    settles_in_short_polls(&world, "10,000 patterns").await;
-    let status = world.status(CONNECTS, "p");
-    assert_eq!(status["running"], "100/100", "{}", status["message"]);
-}
+mod benchmark {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn the_most_connectors_on_the_most_workers_do_not_block_a_thread() {
-    let world = with_topics(10_000).await;
-    let sinks = sinks(|sink| vec![format!("{}-{sink:02}*", "*a".repeat(55)); 5]);
-    let source = |nth| json!({ "name": format!("s{nth}"), "connector": "datagen", "topic": "t" });
-    let sources: Vec<Value> = (0..100).map(source).collect();
-    world.apply(connect(
-        &json!({ "replicas": 99, "sources": sources, "sinks": sinks }),
-    ));
-    settles_in_short_polls(&world, "200 connectors on 99 workers").await;
-    assert_eq!(world.status(CONNECTS, "p")["running"], "200/200");
-}
-
-#[tokio::test(start_paused = true)]
-async fn topic_matches_that_overflow_a_config_map_are_reported_and_stop_no_worker() {
-    let world = with_topics(10_000).await;
-    let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);
-    world.apply(connect(&json!({ "sinks": sinks[..1] })));
-    settles_in_short_polls(&world, "one sink for all topics").await;
-    let workers = world.list("deployments.apps");
-    world.apply(connect(&json!({ "sinks": sinks })));
-    settles_in_short_polls(&world, "a million matches").await;
-    let message = world.status(CONNECTS, "p")["message"].to_string();
-    assert!(message.contains("use narrower patterns"), "{message}");
-    assert!(workers.len() == 1 && workers == world.list("deployments.apps"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn maintenance_windows_that_never_open_do_not_block_a_thread() {
-    let world = with_topics(0).await;
-    // The second schedule is in the hour that daylight saving time skips.
-    for schedule in ["0 0 31 2,4,6,9,11 *", "* 2 * 3 0L"] {
-        let window = json!({ "schedule": schedule, "timeZone": "Europe/Berlin", "durationMinutes": 60, "freeDisk": true });
-        change(
-            &world,
-            &json!({ "maintenanceWindows": vec![window; 16], "config": { "logLevel": "debug" } }),
-        );
-        settles_in_short_polls(&world, schedule).await;
-        assert_ne!(status(&world)["reason"], "AsWanted");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn secret_key_names_and_per_connector_copies_count_toward_the_size_limits() {
-    let world = with_topics(0).await;
-    let keys: Map<_, _> = (0..1000)
-        .map(|nth| (format!("{nth:0200}"), json!("")))
-        .collect();
-    secret(&world, "keys", &json!(keys));
-    secret(
-        &world,
-        "value",
-        &json!({ "a": ByteString(vec![b'x'; 1_000_000]) }),
-    );
-    for (name, problem) in [
-        ("keys", "have more keys"),
-        ("value", "a copy for each connector"),
-    ] {
-        let mut sinks = sinks(|_| vec!["t".to_owned()]);
-        for sink in &mut sinks {
-            sink["configSecretRef"] = json!(name);
+    #[tokio::test(start_paused = true)]
+    async fn maintenance_windows_that_never_open_do_not_block_a_thread() {
+        let world = with_topics(0).await;
+        // The second schedule is in the hour that daylight saving time skips.
+        for schedule in ["0 0 31 2,4,6,9,11 *", "* 2 * 3 0L"] {
+            let window = json!({ "schedule": schedule, "timeZone": "Europe/Berlin", "durationMinutes": 60, "freeDisk": true });
+            change(
+                &world,
+                &json!({ "maintenanceWindows": vec![window; 16], "config": { "logLevel": "debug" } }),
+            );
+            settles_in_short_polls(&world, schedule).await;
+            assert_ne!(status(&world)["reason"], "AsWanted");
         }
-        world.apply(connect(&json!({ "sinks": sinks })));
-        settles_in_short_polls(&world, name).await;
-        let message = world.status(CONNECTS, "p")["message"].to_string();
-        assert!(message.contains(problem), "{message}");
     }
-}
 
-#[tokio::test(start_paused = true)]
-async fn secrets_beyond_the_cache_budget_are_read_again_and_backups_cache_none() {
-    let world = with_topics(0).await;
-    let rereads = async || {
-        world.settle().await.unwrap();
-        let reads = || {
-            world
-                .log()
-                .only(|entry| entry.verb == Verb::Get && entry.key.plural == "secrets")
-                .0
-                .len()
-        };
-        let before = reads();
-        tokio::time::sleep(world.resync).await;
-        reads() - before
-    };
-    let names = ["a", "b", "c", "d", "e"];
-    for name in names {
+    #[tokio::test(start_paused = true)]
+    async fn secret_key_names_and_per_connector_copies_count_toward_the_size_limits() {
+        let world = with_topics(0).await;
+        let keys: Map<_, _> = (0..1000)
+            .map(|nth| (format!("{nth:0200}"), json!("")))
+            .collect();
+        secret(&world, "keys", &json!(keys));
         secret(
             &world,
-            name,
+            "value",
             &json!({ "a": ByteString(vec![b'x'; 1_000_000]) }),
         );
-        let mut backup = backup(
-            &json!({ "suspend": true, "destination": { "url": "s3://a/b", "secretName": name } }),
-        );
-        backup["metadata"]["name"] = json!(name);
-        world.apply(backup);
+        for (name, problem) in [
+            ("keys", "have more keys"),
+            ("value", "a copy for each connector"),
+        ] {
+            let mut sinks = sinks(|_| vec!["t".to_owned()]);
+            for sink in &mut sinks {
+                sink["configSecretRef"] = json!(name);
+            }
+            world.apply(connect(&json!({ "sinks": sinks })));
+            settles_in_short_polls(&world, name).await;
+            let message = world.status(CONNECTS, "p")["message"].to_string();
+            assert!(message.contains(problem), "{message}");
+        }
     }
-    assert_eq!(rereads().await, 0);
-    for name in names {
-        let source =
-            json!({ "name": "a", "connector": "datagen", "topic": "t", "configSecretRef": name });
-        let mut connect = connect(&json!({ "sources": [source] }));
-        connect["metadata"]["name"] = json!(name);
-        world.apply(connect);
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    mod benchmark {
+        use super::*;
+
+        #[tokio::test(start_paused = true)]
+        async fn ten_thousand_patterns_on_ten_thousand_topics_do_not_block_a_thread() {
+            let world = with_topics(10_000).await;
+            let sinks = sinks(|sink| {
+                (0..100)
+                    .map(|nth| format!("*a*{sink:02}{nth:02}"))
+                    .collect()
+            });
+            world.apply(connect(&json!({ "replicas": 10, "sinks": sinks })));
+            settles_in_short_polls(&world, "10,000 patterns").await;
+            let status = world.status(CONNECTS, "p");
+            assert_eq!(status["running"], "100/100", "{}", status["message"]);
+        }
+
+        #[tokio::test(start_paused = true)]
+        async fn the_most_connectors_on_the_most_workers_do_not_block_a_thread() {
+            let world = with_topics(10_000).await;
+            let sinks = sinks(|sink| vec![format!("{}-{sink:02}*", "*a".repeat(55)); 5]);
+            let source =
+                |nth| json!({ "name": format!("s{nth}"), "connector": "datagen", "topic": "t" });
+            let sources: Vec<Value> = (0..100).map(source).collect();
+            world.apply(connect(
+                &json!({ "replicas": 99, "sources": sources, "sinks": sinks }),
+            ));
+            settles_in_short_polls(&world, "200 connectors on 99 workers").await;
+            assert_eq!(world.status(CONNECTS, "p")["running"], "200/200");
+        }
+
+        #[tokio::test(start_paused = true)]
+        async fn topic_matches_that_overflow_a_config_map_are_reported_and_stop_no_worker() {
+            let world = with_topics(10_000).await;
+            let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);
+            world.apply(connect(&json!({ "sinks": sinks[..1] })));
+            settles_in_short_polls(&world, "one sink for all topics").await;
+            let workers = world.list("deployments.apps");
+            world.apply(connect(&json!({ "sinks": sinks })));
+            settles_in_short_polls(&world, "a million matches").await;
+            let message = world.status(CONNECTS, "p")["message"].to_string();
+            assert!(message.contains("use narrower patterns"), "{message}");
+            assert!(workers.len() == 1 && workers == world.list("deployments.apps"));
+        }
+
+        #[tokio::test(start_paused = true)]
+        async fn secrets_beyond_the_cache_budget_are_read_again_and_backups_cache_none() {
+            let world = with_topics(0).await;
+            let rereads = async || {
+                world.settle().await.unwrap();
+                let reads = || {
+                    world
+                        .log()
+                        .only(|entry| entry.verb == Verb::Get && entry.key.plural == "secrets")
+                        .0
+                        .len()
+                };
+                let before = reads();
+                tokio::time::sleep(world.resync).await;
+                reads() - before
+            };
+            let names = ["a", "b", "c", "d", "e"];
+            for name in names {
+                secret(
+                    &world,
+                    name,
+                    &json!({ "a": ByteString(vec![b'x'; 1_000_000]) }),
+                );
+                let mut backup = backup(
+                    &json!({ "suspend": true, "destination": { "url": "s3://a/b", "secretName": name } }),
+                );
+                backup["metadata"]["name"] = json!(name);
+                world.apply(backup);
+            }
+            assert_eq!(rereads().await, 0);
+            for name in names {
+                let source = json!({ "name": "a", "connector": "datagen", "topic": "t", "configSecretRef": name });
+                let mut connect = connect(&json!({ "sources": [source] }));
+                connect["metadata"]["name"] = json!(name);
+                world.apply(connect);
+            }
+            assert!(rereads().await > 0);
+            assert_eq!(names.map(|name| world.phase(CONNECTS, name)), ["Ready"; 5]);
+        }
     }
-    assert!(rereads().await > 0);
-    assert_eq!(names.map(|name| world.phase(CONNECTS, name)), ["Ready"; 5]);
 }

@@ -130,64 +130,6 @@ async fn rebuild(crash_after_write: Option<u64>) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_volume_of_a_dead_node_is_retained_and_rebuilt_whenever_the_operator_is_killed() {
-    for nth in cases(1..=rebuild(None).await) {
-        rebuild(Some(nth)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn silence_rebuilds_nothing_and_a_node_that_returns_cancels_the_rebuild() {
-    let scene = Scene::new("topology.topolvm.io/node", true).await;
-    let world = &scene.world;
-    set_ready(world, &scene.node, "Unknown");
-    world.pass(60).await;
-    assert_phase(&status(world), "Degraded", "NodeUnreachable");
-    // The second delay begins from its start.
-    for _ in 0..2 {
-        scene.declare_dead(false);
-        world.pass(25).await;
-        assert_phase(&status(world), "Degraded", "NodeLost");
-        assert!(message(world).contains(&scene.node) && !prunes(world));
-        set_ready(world, &scene.node, "True");
-        world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
-        reports(world, "AsWanted").await;
-    }
-    assert!(scene.has_claim() && scene.policy() == "Delete");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_claim_stays_without_the_setting_with_a_zonal_volume_or_if_the_policy_does_not_change() {
-    for (label, is_set, reason, words) in [
-        (
-            HOSTNAME,
-            false,
-            "NodeLost",
-            "set storage.rebuild.onNodeLoss",
-        ),
-        (
-            "topology.kubernetes.io/zone",
-            true,
-            "Unschedulable",
-            "affinity",
-        ),
-        (HOSTNAME, true, "Rebuilding", "Retain"),
-    ] {
-        let scene = Scene::new(label, is_set).await;
-        scene.world.sim.mutate(|object| {
-            if let Some(policy) = object.pointer_mut("/spec/persistentVolumeReclaimPolicy") {
-                *policy = json!("Delete");
-            }
-        });
-        scene.declare_dead(true);
-        scene.world.pass(55).await;
-        assert_phase(&status(&scene.world), "Degraded", reason);
-        assert_message(&status(&scene.world), words);
-        assert!(scene.has_claim());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_unreachable_node_is_reported_without_the_permission_to_read_it() {
     let world = running().await;
     let node = node_of(&world);
@@ -217,4 +159,68 @@ async fn an_unreachable_node_is_reported_without_the_permission_to_read_it() {
         &condition(&status(&world), "RebuildComplete"),
         "nodeRecovery.enabled",
     );
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_volume_of_a_dead_node_is_retained_and_rebuilt_whenever_the_operator_is_killed() {
+        for nth in cases(1..=rebuild(None).await) {
+            rebuild(Some(nth)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_rebuilds_nothing_and_a_node_that_returns_cancels_the_rebuild() {
+        let scene = Scene::new("topology.topolvm.io/node", true).await;
+        let world = &scene.world;
+        set_ready(world, &scene.node, "Unknown");
+        world.pass(60).await;
+        assert_phase(&status(world), "Degraded", "NodeUnreachable");
+        // The second delay begins from its start.
+        for _ in 0..2 {
+            scene.declare_dead(false);
+            world.pass(25).await;
+            assert_phase(&status(world), "Degraded", "NodeLost");
+            assert!(message(world).contains(&scene.node) && !prunes(world));
+            set_ready(world, &scene.node, "True");
+            world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
+            reports(world, "AsWanted").await;
+        }
+        assert!(scene.has_claim() && scene.policy() == "Delete");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_claim_stays_without_the_setting_with_a_zonal_volume_or_if_the_policy_does_not_change()
+     {
+        for (label, is_set, reason, words) in [
+            (
+                HOSTNAME,
+                false,
+                "NodeLost",
+                "set storage.rebuild.onNodeLoss",
+            ),
+            (
+                "topology.kubernetes.io/zone",
+                true,
+                "Unschedulable",
+                "affinity",
+            ),
+            (HOSTNAME, true, "Rebuilding", "Retain"),
+        ] {
+            let scene = Scene::new(label, is_set).await;
+            scene.world.sim.mutate(|object| {
+                if let Some(policy) = object.pointer_mut("/spec/persistentVolumeReclaimPolicy") {
+                    *policy = json!("Delete");
+                }
+            });
+            scene.declare_dead(true);
+            scene.world.pass(55).await;
+            assert_phase(&status(&scene.world), "Degraded", reason);
+            assert_message(&status(&scene.world), words);
+            assert!(scene.has_claim());
+        }
+    }
 }

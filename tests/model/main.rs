@@ -1,6 +1,12 @@
 //! The real operator on a model of Kubernetes, with brokers in the same process. All tests are one
 //! binary, because compiling and linking the controllers takes longer than most of the tests.
+//!
+//! A test that takes more than about two seconds stands in a module `long`.
 #![cfg(test)]
+#![cfg_attr(
+    not(feature = "long"),
+    allow(dead_code, unused_imports, reason = "the long tests use the rest")
+)]
 
 mod support;
 

@@ -157,82 +157,6 @@ async fn foreign_pod_template_annotations_are_kept_without_a_second_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_without_a_restart_is_written_once() {
-    let world = World::<Clustered>::with_ready(three()).await;
-    // In the second round, the operator has recorded a working spec to roll back to.
-    for (seconds, restart) in [(5, "1"), (6, "2")] {
-        let before = world.log().counts();
-        change(&world, &json!({ "minReadySeconds": seconds }));
-        ready(&world, 3).await.unwrap();
-        world.settle().await.unwrap();
-        let mut written = Vec::new();
-        for ((key, verb), count) in world.log().counts() {
-            let new = count - before.get(&(key.clone(), verb)).unwrap_or(&0);
-            if new > 0 && ["configmaps", "statefulsets"].contains(&key.plural.as_str()) {
-                written.push((key.plural, verb, new));
-            }
-        }
-        let once = ["configmaps", "statefulsets"].map(|of| (of.to_owned(), Verb::Update, 1));
-        assert_eq!(written, once);
-        let pods = world.each("pods", "/metadata/uid");
-        let restart = json!({ names::RESTARTED_AT: restart });
-        annotate(&world, "RivvenCluster", "x", &restart);
-        restarted(&world, &pods).await;
-        ready(&world, 3).await.unwrap();
-        world.settle().await.unwrap();
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn foreign_fields_survive_stateful_set_replacement() {
-    let world = World::<Clustered>::with_ready(three()).await;
-    let template = json!({
-        "metadata": { "annotations": { "kubectl.kubernetes.io/restartedAt": "now", "tool/config": "7" } },
-        "spec": { "hostAliases": [{ "ip": "10.0.0.1", "hostnames": ["mirror"] }] },
-    });
-    let pods = restart_by_template(&world, &template).await;
-    let get = || world.get(SETS, "rivven-x");
-    world.apply(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "tool" } }));
-    let uid = metadata(&world, "configmaps", "tool")["uid"].take();
-    let owner = json!({ "apiVersion": "v1", "kind": "ConfigMap", "name": "tool", "uid": uid });
-    world.edit(SETS, "rivven-x", |set| {
-        let metadata = &mut set["metadata"];
-        metadata["labels"]["tool/team"] = json!("a");
-        metadata["annotations"]["tool/checksum"] = json!("1");
-        metadata["finalizers"] = json!(["tool/hold"]);
-        metadata["ownerReferences"]
-            .as_array_mut()
-            .unwrap()
-            .push(owner.clone());
-        set["spec"]["minReadySeconds"] = json!(3);
-    });
-    let before = get();
-    change(&world, &json!({ "storage": { "size": "2Gi" } }));
-    until(&world, "deleted", |_| {
-        get()["metadata"]["deletionTimestamp"].is_string()
-    })
-    .await;
-    // The other tool removes its finalizer.
-    world.edit(SETS, "rivven-x", |set| {
-        let finalizers = set["metadata"]["finalizers"].as_array_mut().unwrap();
-        finalizers.retain(|one| one != "tool/hold");
-    });
-    ready(&world, 3).await.unwrap();
-    let after = get();
-    assert_ne!(after["metadata"]["uid"], before["metadata"]["uid"]);
-    for field in ["labels", "finalizers", "ownerReferences"] {
-        assert_eq!(after["metadata"][field], before["metadata"][field]);
-    }
-    assert_eq!(after["metadata"]["annotations"]["tool/checksum"], "1");
-    for field in ["template", "minReadySeconds"] {
-        assert_eq!(after["spec"][field], before["spec"][field]);
-    }
-    assert_eq!(world.each("pods", "/metadata/uid"), pods);
-    let map = metadata(&world, "configmaps", "rivven-x-config");
-    assert!(map["annotations"][names::REPLACED].is_null(), "{map:#}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_kubectl_restart_is_not_repeated_after_the_stateful_set_is_deleted() {
     let world = World::<Clustered>::with_ready(three()).await;
     let annotations = json!({ "kubectl.kubernetes.io/restartedAt": "now" });
@@ -274,46 +198,6 @@ const AUTH: &str = "rivven-x-auth";
 fn token<B: Served>(world: &World<B>) -> Option<Value> {
     let secret = world.find("secrets", AUTH)?;
     Some(secret["data"]["token"].clone())
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_deleted_token_secret_is_restored_without_restarting_brokers() {
-    let world = World::<Clustered>::with_ready(three()).await;
-    let (pods, before) = (world.each("pods", "/metadata/uid"), token(&world));
-    world.delete("secrets", AUTH);
-    until(&world, "the Secret", |_| token(&world).is_some()).await;
-    assert!(token(&world) == before, "brokers know no other");
-    ready(&world, 3).await.unwrap();
-    assert_eq!(world.each("pods", "/metadata/uid"), pods);
-}
-
-#[tokio::test(start_paused = true)]
-async fn brokers_whose_token_is_lost_keep_running_until_a_user_deletes_their_pods() {
-    let mut world = World::<Clustered>::with_ready(three()).await;
-    records::fill(&world, 2).await;
-    let pods = world.each("pods", "/metadata/uid");
-    world.stop();
-    world.delete("secrets", AUTH);
-    world.start(|_| {});
-    until_reason(&world, "TokenRefused").await;
-    // A requested restart is not carried out either, because it would split the cluster.
-    let restart = json!({ names::RESTARTED_AT: "now" });
-    annotate(&world, "RivvenCluster", "x", &restart);
-    tokio::time::sleep(Duration::from_mins(1)).await;
-    until_reason(&world, "TokenRefused").await;
-    let message = text(&status(&world)["message"]);
-    let way_out = "kubectl delete pods --namespace default --selector rivven.io/cluster=x";
-    assert!(message.contains(way_out), "{message}");
-    assert_eq!(world.each("pods", "/metadata/uid"), pods);
-    assert_eq!(records::lost(&world).await, 0, "clients notice nothing");
-
-    for pod in world.list("pods") {
-        assert_eq!(pod["metadata"]["labels"]["rivven.io/cluster"], "x");
-        let name = pod["metadata"]["name"].as_str().unwrap();
-        world.delete("pods", name);
-    }
-    ready(&world, 3).await.unwrap();
-    assert_eq!(records::lost(&world).await, 0);
 }
 
 /// The page that documents how to restore a cluster.
@@ -480,4 +364,127 @@ async fn a_cluster_is_restored_from_a_backup_of_its_whole_namespace() {
     all_ready(&world).await;
     assert_eq!(records::lost(&world).await, 0);
     assert_eq!(world.fleet.begun(), 1, "they still are one cluster");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_without_a_restart_is_written_once() {
+        let world = World::<Clustered>::with_ready(three()).await;
+        // In the second round, the operator has recorded a working spec to roll back to.
+        for (seconds, restart) in [(5, "1"), (6, "2")] {
+            let before = world.log().counts();
+            change(&world, &json!({ "minReadySeconds": seconds }));
+            ready(&world, 3).await.unwrap();
+            world.settle().await.unwrap();
+            let mut written = Vec::new();
+            for ((key, verb), count) in world.log().counts() {
+                let new = count - before.get(&(key.clone(), verb)).unwrap_or(&0);
+                if new > 0 && ["configmaps", "statefulsets"].contains(&key.plural.as_str()) {
+                    written.push((key.plural, verb, new));
+                }
+            }
+            let once = ["configmaps", "statefulsets"].map(|of| (of.to_owned(), Verb::Update, 1));
+            assert_eq!(written, once);
+            let pods = world.each("pods", "/metadata/uid");
+            let restart = json!({ names::RESTARTED_AT: restart });
+            annotate(&world, "RivvenCluster", "x", &restart);
+            restarted(&world, &pods).await;
+            ready(&world, 3).await.unwrap();
+            world.settle().await.unwrap();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn foreign_fields_survive_stateful_set_replacement() {
+        let world = World::<Clustered>::with_ready(three()).await;
+        let template = json!({
+            "metadata": { "annotations": { "kubectl.kubernetes.io/restartedAt": "now", "tool/config": "7" } },
+            "spec": { "hostAliases": [{ "ip": "10.0.0.1", "hostnames": ["mirror"] }] },
+        });
+        let pods = restart_by_template(&world, &template).await;
+        let get = || world.get(SETS, "rivven-x");
+        world.apply(
+            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "tool" } }),
+        );
+        let uid = metadata(&world, "configmaps", "tool")["uid"].take();
+        let owner = json!({ "apiVersion": "v1", "kind": "ConfigMap", "name": "tool", "uid": uid });
+        world.edit(SETS, "rivven-x", |set| {
+            let metadata = &mut set["metadata"];
+            metadata["labels"]["tool/team"] = json!("a");
+            metadata["annotations"]["tool/checksum"] = json!("1");
+            metadata["finalizers"] = json!(["tool/hold"]);
+            metadata["ownerReferences"]
+                .as_array_mut()
+                .unwrap()
+                .push(owner.clone());
+            set["spec"]["minReadySeconds"] = json!(3);
+        });
+        let before = get();
+        change(&world, &json!({ "storage": { "size": "2Gi" } }));
+        until(&world, "deleted", |_| {
+            get()["metadata"]["deletionTimestamp"].is_string()
+        })
+        .await;
+        // The other tool removes its finalizer.
+        world.edit(SETS, "rivven-x", |set| {
+            let finalizers = set["metadata"]["finalizers"].as_array_mut().unwrap();
+            finalizers.retain(|one| one != "tool/hold");
+        });
+        ready(&world, 3).await.unwrap();
+        let after = get();
+        assert_ne!(after["metadata"]["uid"], before["metadata"]["uid"]);
+        for field in ["labels", "finalizers", "ownerReferences"] {
+            assert_eq!(after["metadata"][field], before["metadata"][field]);
+        }
+        assert_eq!(after["metadata"]["annotations"]["tool/checksum"], "1");
+        for field in ["template", "minReadySeconds"] {
+            assert_eq!(after["spec"][field], before["spec"][field]);
+        }
+        assert_eq!(world.each("pods", "/metadata/uid"), pods);
+        let map = metadata(&world, "configmaps", "rivven-x-config");
+        assert!(map["annotations"][names::REPLACED].is_null(), "{map:#}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_token_secret_is_restored_without_restarting_brokers() {
+        let world = World::<Clustered>::with_ready(three()).await;
+        let (pods, before) = (world.each("pods", "/metadata/uid"), token(&world));
+        world.delete("secrets", AUTH);
+        until(&world, "the Secret", |_| token(&world).is_some()).await;
+        assert!(token(&world) == before, "brokers know no other");
+        ready(&world, 3).await.unwrap();
+        assert_eq!(world.each("pods", "/metadata/uid"), pods);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn brokers_whose_token_is_lost_keep_running_until_a_user_deletes_their_pods() {
+        let mut world = World::<Clustered>::with_ready(three()).await;
+        records::fill(&world, 2).await;
+        let pods = world.each("pods", "/metadata/uid");
+        world.stop();
+        world.delete("secrets", AUTH);
+        world.start(|_| {});
+        until_reason(&world, "TokenRefused").await;
+        // A requested restart is not carried out either, because it would split the cluster.
+        let restart = json!({ names::RESTARTED_AT: "now" });
+        annotate(&world, "RivvenCluster", "x", &restart);
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        until_reason(&world, "TokenRefused").await;
+        let message = text(&status(&world)["message"]);
+        let way_out = "kubectl delete pods --namespace default --selector rivven.io/cluster=x";
+        assert!(message.contains(way_out), "{message}");
+        assert_eq!(world.each("pods", "/metadata/uid"), pods);
+        assert_eq!(records::lost(&world).await, 0, "clients notice nothing");
+
+        for pod in world.list("pods") {
+            assert_eq!(pod["metadata"]["labels"]["rivven.io/cluster"], "x");
+            let name = pod["metadata"]["name"].as_str().unwrap();
+            world.delete("pods", name);
+        }
+        ready(&world, 3).await.unwrap();
+        assert_eq!(records::lost(&world).await, 0);
+    }
 }

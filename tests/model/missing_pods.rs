@@ -130,17 +130,22 @@ async fn a_change_that_a_quota_rejects_is_rolled_back_and_all_brokers_recover() 
     panic!("{:#}", status(&world));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_quota_that_briefly_counts_the_stopped_broker_does_not_halt_the_rollout() {
-    let world = refused_change().await;
-    reported(&world, CLUSTER, "BrokerRestarting", QUOTA).await;
-    world
-        .sim
-        .behave_image("localhost/large:0.1.0", Behaviour::Ok);
-    ready(&world, 3).await.unwrap();
-    let mut statuses = world.sim.history().into_iter().filter_map(|change| {
-        let object = change.after?;
-        (object["kind"] == "RivvenCluster").then(|| object["status"].clone())
-    });
-    assert!(!statuses.any(|status| status["conditions"].is_array() && is_halted(&status)));
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quota_that_briefly_counts_the_stopped_broker_does_not_halt_the_rollout() {
+        let world = refused_change().await;
+        reported(&world, CLUSTER, "BrokerRestarting", QUOTA).await;
+        world
+            .sim
+            .behave_image("localhost/large:0.1.0", Behaviour::Ok);
+        ready(&world, 3).await.unwrap();
+        let mut statuses = world.sim.history().into_iter().filter_map(|change| {
+            let object = change.after?;
+            (object["kind"] == "RivvenCluster").then(|| object["status"].clone())
+        });
+        assert!(!statuses.any(|status| status["conditions"].is_array() && is_halted(&status)));
+    }
 }

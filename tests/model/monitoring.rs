@@ -56,28 +56,6 @@ async fn broker_and_lag_metrics_are_exported_and_removed_with_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_metrics_are_exported_for_a_replicated_cluster() {
-    let world = World::<Clustered>::with_ready(clustered()).await;
-    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 4, "replicationFactor": 3 });
-    world.apply_and_settle(topic("orders", &spec)).await;
-    // The operator caches the brokers' reports for five minutes while the cluster is idle.
-    tokio::time::sleep(Duration::from_mins(6)).await;
-    let counts = [
-        "partitions{",
-        "partitions_offline{",
-        "partitions_under_replicated{",
-    ];
-    let counts = counts.map(|name| shown(&world, &format!("rivven_cluster_{name}")));
-    let series = [("", 4), ("_offline", 0), ("_under_replicated", 0)];
-    let series = series.map(|(of, count)| {
-        vec![format!(
-            r#"rivven_cluster_partitions{of}{{namespace="default",name="x"}} {count}"#
-        )]
-    });
-    assert_eq!(counts, series);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_service_monitor_is_created_updated_and_deleted_with_the_spec() {
     let mut world = World::<Fleet>::new(1);
     let monitors = Kind {
@@ -156,4 +134,32 @@ async fn a_missing_service_monitor_crd_is_reported_and_the_cluster_is_ready() {
     assert_condition(monitored, "False", "NoServiceMonitors");
     assert_message(monitored, "ServiceMonitor");
     assert_eq!(reported["phase"], "Ready", "{reported:#}");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn partition_metrics_are_exported_for_a_replicated_cluster() {
+        let world = World::<Clustered>::with_ready(clustered()).await;
+        let spec =
+            json!({ "clusterRef": { "name": "x" }, "partitions": 4, "replicationFactor": 3 });
+        world.apply_and_settle(topic("orders", &spec)).await;
+        // The operator caches the brokers' reports for five minutes while the cluster is idle.
+        tokio::time::sleep(Duration::from_mins(6)).await;
+        let counts = [
+            "partitions{",
+            "partitions_offline{",
+            "partitions_under_replicated{",
+        ];
+        let counts = counts.map(|name| shown(&world, &format!("rivven_cluster_{name}")));
+        let series = [("", 4), ("_offline", 0), ("_under_replicated", 0)];
+        let series = series.map(|(of, count)| {
+            vec![format!(
+                r#"rivven_cluster_partitions{of}{{namespace="default",name="x"}} {count}"#
+            )]
+        });
+        assert_eq!(counts, series);
+    }
 }

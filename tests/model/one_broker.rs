@@ -104,62 +104,6 @@ async fn mistype_unchecked(world: &World) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_loss_is_reported_until_confirmed_and_blocks_topic_creation_and_pruning() {
-    for case in 0..8 {
-        let [blank, with_topics, unseen] = [1, 2, 4].map(|bit| case & bit != 0);
-        let mut world = running().await;
-        if with_topics {
-            world.apply(topic_of_x("orders", &json!({})));
-            world.apply(connect(
-                &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
-            ));
-        }
-        back_up(&world).await;
-        if unseen {
-            world.stop();
-        }
-        if blank {
-            world.fleet.wipe();
-            world.sim.restart_containers("default", "rivven-x-0");
-        } else {
-            lose_volume(&world, 0);
-        }
-        let writes = world.fleet.writes();
-        world.pass(100).await;
-        // Producers create their topics again at once.
-        world.fleet.create("new", 1);
-        world.fleet.publish("new", 0, 3, None);
-        restart_operator(&mut world).await;
-        replace(&world, &manifest()).await;
-        world.apply(restore(&json!({})));
-        reports(&world, "RecordsGone").await;
-        assert_eq!(condition(&status(&world), "Stalled")["status"], "True");
-        assert!(
-            message(&world)
-                .contains("kubectl rivven restore b -n default --point 20200101T020000Z")
-        );
-        assert_eq!(world.phase("rivvenrestores.rivven.io", "r"), "Ready");
-        assert_eq!(world.fleet.writes(), writes, "case {case}");
-        assert!(!prunes(&world));
-
-        world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
-        reports(&world, "AsWanted").await;
-        assert!(prunes(&world));
-        assert_eq!(world.fleet.writes().len() > writes.len(), with_topics);
-        assert_eq!(world.fleet.read("new", 0).0, [0, 1, 2]);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn several_brokers_that_lose_their_volumes_keep_their_restore_points() {
-    let world = World::<Clustered>::with_ready(clustered()).await;
-    back_up(&world).await;
-    (0..3).for_each(|ordinal| lose_volume(&world, ordinal));
-    reports(&world, "MembershipLost").await;
-    assert!(message(&world).contains("--point 20200101T020000Z") && !prunes(&world));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_recovered_volume_clears_the_reported_loss() {
     let world = running().await;
     let claim = || world.uid(CLAIMS, "data-rivven-x-0");
@@ -219,28 +163,6 @@ async fn the_canary_topic_causes_no_api_request_and_is_hidden_from_sinks_and_top
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_write_is_reported_and_nothing_expires_until_the_broker_has_restarted() {
-    let mut world = running().await;
-    world.apply(topic_of_x(
-        "orders",
-        &json!({ "config": { "retentionMs": 1000 } }),
-    ));
-    world.pass(1000).await;
-    world.fleet.publish("orders", 0, 30, None);
-    fill_disk(&world).await;
-    restart_operator(&mut world).await;
-    world.pass(1000).await;
-    assert_eq!(status(&world)["reason"], "WritesRefused");
-    assert_eq!(world.fleet.read("orders", 0).0.len(), 30);
-    world.sim.restart_containers("default", "rivven-x-0");
-    until(&world, "records expire", |_| {
-        world.fleet.read("orders", 0).0.is_empty()
-    })
-    .await;
-    assert_eq!(status(&world)["reason"], "AsWanted");
-}
-
-#[tokio::test(start_paused = true)]
 async fn expansion_and_restarts_ignore_maintenance_windows_once_writes_are_refused() {
     for spec in [
         json!({ "storage": { "size": "2Gi" } }),
@@ -277,39 +199,6 @@ async fn the_restart_now_annotation_bypasses_maintenance_windows_once() {
     reports(&world, "OutsideMaintenanceWindow").await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_upgrade_stops_the_broker_only_after_the_new_image_has_run() {
-    for (behaviour, reason) in [
-        (Behaviour::ImagePullFails, "ImageCheckFailed"),
-        (
-            Behaviour::EndsWith(255, "exec format error".to_owned()),
-            "ImageCheckFailed",
-        ),
-        (
-            Behaviour::Forbidden("exceeded quota".to_owned()),
-            "PodCheckFailed",
-        ),
-        (
-            Behaviour::Unschedulable("no room".to_owned()),
-            "CheckingImage",
-        ),
-    ] {
-        let world = running().await;
-        world.sim.behave_image(TYPO, behaviour);
-        let before = pods(&world);
-        change(&world, &json!({ "version": "0.0.23" }));
-        world.pass(60).await;
-        assert_phase(&status(&world), "Ready", reason);
-        assert!(pods(&world).contains(&before[0]));
-        // A pod that is deleted meanwhile is recreated with the working image.
-        world.delete("pods", "rivven-x-0");
-        ready(&world, 1).await.unwrap();
-        change(&world, &json!({ "version": "0.0.22" }));
-        reports(&world, "AsWanted").await;
-        assert!(world.list("jobs.batch").is_empty());
-    }
-}
-
 /// Upgrades the broker, optionally with an operator crash. Returns the first operator's number of writes.
 async fn upgrade(crash_after_write: Option<u64>) -> u64 {
     let mut world = running().await;
@@ -328,40 +217,6 @@ async fn upgrade(crash_after_write: Option<u64>) -> u64 {
     change(&world, &json!({ "version": "0.0.22" }));
     reports(&world, "DowngradeRefused").await;
     session.writes()
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_upgrade_completes_after_an_operator_crash_at_any_write() {
-    for nth in cases(1..=upgrade(None).await) {
-        upgrade(Some(nth)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn reverting_a_version_that_never_started_is_not_a_downgrade() {
-    let mut upgraded = running().await;
-    mistype_unchecked(&upgraded).await;
-    restart_operator(&mut upgraded).await;
-    change(&upgraded, &json!({ "version": "0.0.21" }));
-    upgraded.settle().await.unwrap();
-    assert_eq!(
-        condition(&status(&upgraded), "SpecAccepted")["reason"],
-        "DowngradeRefused"
-    );
-
-    let new = operator();
-    new.sim
-        .apply(cluster(&json!({ "replicas": 1, "version": "0.0.23" })));
-    reports(&new, "ImagePullFailed").await;
-
-    let waiting = running().await;
-    close_windows(&waiting).await;
-    change(&waiting, &json!({ "version": "0.0.24" }));
-    reports(&waiting, "OutsideMaintenanceWindow").await;
-    for world in [upgraded, new, waiting] {
-        change(&world, &json!({ "version": "0.0.22" }));
-        as_wanted(&world).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -410,110 +265,260 @@ fn shows(world: &World, [reason, begins, ends]: [&str; 3]) {
     assert!(cells.contains(&reason) && message.starts_with(begins) && message.ends_with(ends));
 }
 
-#[tokio::test(start_paused = true)]
-async fn each_status_message_begins_with_the_fault_and_ends_with_the_remedy() {
-    const NOW: &str = "kubectl rivven restart x -n default --now";
-    const IMAGE: &str = "correct version, image or imagePullSecrets";
-    let world = running().await;
-    back_up(&world).await;
-    lose_volume(&world, 0);
-    world.pass(60).await;
-    shows(
-        &world,
-        [
-            "RecordsGone",
-            "the records are gone",
-            "kubectl annotate rivvencluster x -n default rivven.io/canary-",
-        ],
-    );
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-    let world = running().await;
-    fill_disk(&world).await;
-    shows(
-        &world,
-        [
-            "WritesRefused",
-            &format!("broker 0 refused a write: {FULL}"),
-            NOW,
-        ],
-    );
+    #[tokio::test(start_paused = true)]
+    async fn data_loss_is_reported_until_confirmed_and_blocks_topic_creation_and_pruning() {
+        for case in 0..8 {
+            let [blank, with_topics, unseen] = [1, 2, 4].map(|bit| case & bit != 0);
+            let mut world = running().await;
+            if with_topics {
+                world.apply(topic_of_x("orders", &json!({})));
+                world.apply(connect(
+                    &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
+                ));
+            }
+            back_up(&world).await;
+            if unseen {
+                world.stop();
+            }
+            if blank {
+                world.fleet.wipe();
+                world.sim.restart_containers("default", "rivven-x-0");
+            } else {
+                lose_volume(&world, 0);
+            }
+            let writes = world.fleet.writes();
+            world.pass(100).await;
+            // Producers create their topics again at once.
+            world.fleet.create("new", 1);
+            world.fleet.publish("new", 0, 3, None);
+            restart_operator(&mut world).await;
+            replace(&world, &manifest()).await;
+            world.apply(restore(&json!({})));
+            reports(&world, "RecordsGone").await;
+            assert_eq!(condition(&status(&world), "Stalled")["status"], "True");
+            assert!(
+                message(&world)
+                    .contains("kubectl rivven restore b -n default --point 20200101T020000Z")
+            );
+            assert_eq!(world.phase("rivvenrestores.rivven.io", "r"), "Ready");
+            assert_eq!(world.fleet.writes(), writes, "case {case}");
+            assert!(!prunes(&world));
 
-    let world = running().await;
-    close_windows(&world).await;
-    change(&world, &json!({ "storage": { "size": "2Gi" } }));
-    world.pass(5).await;
-    shows(
-        &world,
-        [
-            "OutsideMaintenanceWindow",
-            "this broker version must be stopped",
-            NOW,
-        ],
-    );
+            world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+            reports(&world, "AsWanted").await;
+            assert!(prunes(&world));
+            assert_eq!(world.fleet.writes().len() > writes.len(), with_topics);
+            assert_eq!(world.fleet.read("new", 0).0, [0, 1, 2]);
+        }
+    }
 
-    let world = running().await;
-    change(&world, &json!({ "version": "0.0.23" }));
-    world.pass(20).await;
-    shows(
-        &world,
-        [
-            "ImageCheckFailed",
-            &format!("image {TYPO} does not run"),
-            IMAGE,
-        ],
-    );
-    mistype_unchecked(&world).await;
-    shows(
-        &world,
-        ["ImagePullFailed", "broker 0: ImagePullBackOff", IMAGE],
-    );
+    #[tokio::test(start_paused = true)]
+    async fn several_brokers_that_lose_their_volumes_keep_their_restore_points() {
+        let world = World::<Clustered>::with_ready(clustered()).await;
+        back_up(&world).await;
+        (0..3).for_each(|ordinal| lose_volume(&world, ordinal));
+        reports(&world, "MembershipLost").await;
+        assert!(message(&world).contains("--point 20200101T020000Z") && !prunes(&world));
+    }
 
-    let world = operator();
-    world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
-    world.apply(manifest());
-    world.pass(10).await;
-    world.apply(json!({
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_write_is_reported_and_nothing_expires_until_the_broker_has_restarted() {
+        let mut world = running().await;
+        world.apply(topic_of_x(
+            "orders",
+            &json!({ "config": { "retentionMs": 1000 } }),
+        ));
+        world.pass(1000).await;
+        world.fleet.publish("orders", 0, 30, None);
+        fill_disk(&world).await;
+        restart_operator(&mut world).await;
+        world.pass(1000).await;
+        assert_eq!(status(&world)["reason"], "WritesRefused");
+        assert_eq!(world.fleet.read("orders", 0).0.len(), 30);
+        world.sim.restart_containers("default", "rivven-x-0");
+        until(&world, "records expire", |_| {
+            world.fleet.read("orders", 0).0.is_empty()
+        })
+        .await;
+        assert_eq!(status(&world)["reason"], "AsWanted");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upgrade_stops_the_broker_only_after_the_new_image_has_run() {
+        for (behaviour, reason) in [
+            (Behaviour::ImagePullFails, "ImageCheckFailed"),
+            (
+                Behaviour::EndsWith(255, "exec format error".to_owned()),
+                "ImageCheckFailed",
+            ),
+            (
+                Behaviour::Forbidden("exceeded quota".to_owned()),
+                "PodCheckFailed",
+            ),
+            (
+                Behaviour::Unschedulable("no room".to_owned()),
+                "CheckingImage",
+            ),
+        ] {
+            let world = running().await;
+            world.sim.behave_image(TYPO, behaviour);
+            let before = pods(&world);
+            change(&world, &json!({ "version": "0.0.23" }));
+            world.pass(60).await;
+            assert_phase(&status(&world), "Ready", reason);
+            assert!(pods(&world).contains(&before[0]));
+            // A pod that is deleted meanwhile is recreated with the working image.
+            world.delete("pods", "rivven-x-0");
+            ready(&world, 1).await.unwrap();
+            change(&world, &json!({ "version": "0.0.22" }));
+            reports(&world, "AsWanted").await;
+            assert!(world.list("jobs.batch").is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upgrade_completes_after_an_operator_crash_at_any_write() {
+        for nth in cases(1..=upgrade(None).await) {
+            upgrade(Some(nth)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reverting_a_version_that_never_started_is_not_a_downgrade() {
+        let mut upgraded = running().await;
+        mistype_unchecked(&upgraded).await;
+        restart_operator(&mut upgraded).await;
+        change(&upgraded, &json!({ "version": "0.0.21" }));
+        upgraded.settle().await.unwrap();
+        assert_eq!(
+            condition(&status(&upgraded), "SpecAccepted")["reason"],
+            "DowngradeRefused"
+        );
+
+        let new = operator();
+        new.sim
+            .apply(cluster(&json!({ "replicas": 1, "version": "0.0.23" })));
+        reports(&new, "ImagePullFailed").await;
+
+        let waiting = running().await;
+        close_windows(&waiting).await;
+        change(&waiting, &json!({ "version": "0.0.24" }));
+        reports(&waiting, "OutsideMaintenanceWindow").await;
+        for world in [upgraded, new, waiting] {
+            change(&world, &json!({ "version": "0.0.22" }));
+            as_wanted(&world).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_status_message_begins_with_the_fault_and_ends_with_the_remedy() {
+        const NOW: &str = "kubectl rivven restart x -n default --now";
+        const IMAGE: &str = "correct version, image or imagePullSecrets";
+        let world = running().await;
+        back_up(&world).await;
+        lose_volume(&world, 0);
+        world.pass(60).await;
+        shows(
+            &world,
+            [
+                "RecordsGone",
+                "the records are gone",
+                "kubectl annotate rivvencluster x -n default rivven.io/canary-",
+            ],
+        );
+
+        let world = running().await;
+        fill_disk(&world).await;
+        shows(
+            &world,
+            [
+                "WritesRefused",
+                &format!("broker 0 refused a write: {FULL}"),
+                NOW,
+            ],
+        );
+
+        let world = running().await;
+        close_windows(&world).await;
+        change(&world, &json!({ "storage": { "size": "2Gi" } }));
+        world.pass(5).await;
+        shows(
+            &world,
+            [
+                "OutsideMaintenanceWindow",
+                "this broker version must be stopped",
+                NOW,
+            ],
+        );
+
+        let world = running().await;
+        change(&world, &json!({ "version": "0.0.23" }));
+        world.pass(20).await;
+        shows(
+            &world,
+            [
+                "ImageCheckFailed",
+                &format!("image {TYPO} does not run"),
+                IMAGE,
+            ],
+        );
+        mistype_unchecked(&world).await;
+        shows(
+            &world,
+            ["ImagePullFailed", "broker 0: ImagePullBackOff", IMAGE],
+        );
+
+        let world = operator();
+        world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
+        world.apply(manifest());
+        world.pass(10).await;
+        world.apply(json!({
         "apiVersion": "events.k8s.io/v1", "kind": "Event", "metadata": { "name": "mount" }, "type": "Warning",
         "regarding": { "uid": pods(&world)[0] }, "reason": "FailedMount", "note": "input/output error",
     }));
-    world.pass(50).await;
-    shows(
-        &world,
-        [
-            "PodCannotStart",
-            "broker 0: its pod cannot start: FailedMount: input/output error",
-            "kubectl describe pods -n default -l rivven.io/cluster=x",
-        ],
-    );
+        world.pass(50).await;
+        shows(
+            &world,
+            [
+                "PodCannotStart",
+                "broker 0: its pod cannot start: FailedMount: input/output error",
+                "kubectl describe pods -n default -l rivven.io/cluster=x",
+            ],
+        );
 
-    let world = operator();
-    world.apply(cluster(
-        &json!({ "replicas": 1, "resources": { "limits": { "memory": "512m" } } }),
-    ));
-    world.pass(5).await;
-    shows(
-        &world,
-        [
-            "InvalidSpec",
-            "resources.limits.memory: 512m",
-            "memory: 512Mi",
-        ],
-    );
+        let world = operator();
+        world.apply(cluster(
+            &json!({ "replicas": 1, "resources": { "limits": { "memory": "512m" } } }),
+        ));
+        world.pass(5).await;
+        shows(
+            &world,
+            [
+                "InvalidSpec",
+                "resources.limits.memory: 512m",
+                "memory: 512Mi",
+            ],
+        );
 
-    let world = running().await;
-    changed(&world, json!({ "paused": true })).await;
-    world.edit(SETS, "rivven-x", |set| {
-        set["spec"]["replicas"] = json!(0);
-    });
-    world.pass(20).await;
-    shows(
-        &world,
-        [
-            "Paused",
-            "no broker runs",
-            "kubectl rivven resume x -n default",
-        ],
-    );
-    change(&world, &json!({ "paused": false }));
-    as_wanted(&world).await;
+        let world = running().await;
+        changed(&world, json!({ "paused": true })).await;
+        world.edit(SETS, "rivven-x", |set| {
+            set["spec"]["replicas"] = json!(0);
+        });
+        world.pass(20).await;
+        shows(
+            &world,
+            [
+                "Paused",
+                "no broker runs",
+                "kubectl rivven resume x -n default",
+            ],
+        );
+        change(&world, &json!({ "paused": false }));
+        as_wanted(&world).await;
+    }
 }

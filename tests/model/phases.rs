@@ -32,22 +32,27 @@ async fn check<B: Served>(object: Value, changes: &[(Value, &str)]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_change_of_three_brokers_shows_only_its_own_phase() {
-    let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": { "size": "1Gi" } });
-    let changes = [
-        (json!({ "config": { "logLevel": "debug" } }), "Upgrading"),
-        (json!({ "replicas": 4 }), "Scaling"),
-        (json!({ "storage": { "size": "2Gi" } }), "Scaling"),
-        (json!({ "replicas": 3 }), "Scaling"),
-    ];
-    check::<Clustered>(cluster(&spec), &changes).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn each_change_of_a_released_broker_shows_only_its_own_phase() {
     let changes = [
         (json!({ "config": { "logLevel": "debug" } }), "Upgrading"),
         (json!({ "storage": { "size": "200Gi" } }), "Scaling"),
     ];
     check::<Fleet>(released(), &changes).await;
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_change_of_three_brokers_shows_only_its_own_phase() {
+        let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": { "size": "1Gi" } });
+        let changes = [
+            (json!({ "config": { "logLevel": "debug" } }), "Upgrading"),
+            (json!({ "replicas": 4 }), "Scaling"),
+            (json!({ "storage": { "size": "2Gi" } }), "Scaling"),
+            (json!({ "replicas": 3 }), "Scaling"),
+        ];
+        check::<Clustered>(cluster(&spec), &changes).await;
+    }
 }

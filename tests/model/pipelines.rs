@@ -56,92 +56,6 @@ async fn start_offsets_are_committed_once_in_every_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sink_starting_at_latest_gets_all_records_of_a_topic_that_matches_later() {
-    let world = one_of_each().await;
-    let mut sink = sink("latest", "*");
-    sink["deadLetterTopic"] = json!("rejected");
-    apply(&world, json!({ "image": "rivven-worker", "sinks": [sink] })).await;
-    for topic in ["new", "rejected", CHECKPOINT] {
-        create_topic(&world, topic);
-        world.fleet.publish(topic, 1, 5, None);
-    }
-    world.pass(400).await;
-    assert_eq!(world.fleet.flushed_offsets("latest", "new"), [0, 0]);
-    for unread in ["rejected", CHECKPOINT] {
-        assert!(world.fleet.flushed_offsets("latest", unread).is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn added_sink_starting_at_latest_gets_all_records_of_its_first_matching_topic() {
-    let world = one_of_each().await;
-    let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
-    let spec = json!({ "sources": [source], "sinks": [sink("latest", "new.*")] });
-    apply(&world, spec).await;
-    assert_eq!(
-        world.status(CONNECTS, "p")["connectors"][1]["state"],
-        "Refused"
-    );
-    create_topic(&world, "new.orders");
-    world.fleet.publish("new.orders", 1, 5, None);
-    world.pass(400).await;
-    assert_eq!(world.fleet.flushed_offsets("latest", "new.orders"), [0, 0]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn checkpoints_of_sources_do_not_expire() {
-    let world = one_of_each().await;
-    for topic in ["other", CHECKPOINT] {
-        create_topic(&world, topic);
-        world.fleet.publish(topic, 0, 1, Some(LONG_AGO));
-    }
-    world.pass(1500).await;
-    assert!(world.fleet.read("other", 0).0.is_empty());
-    assert_eq!(world.fleet.read(CHECKPOINT, 0).0, [0]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn status_shows_source_state_and_wal_and_is_not_written_for_an_idle_database() {
-    let world = one_of_each().await;
-    apply(&world, postgres("shop")).await;
-    let after = async |state: &str, wal: u64| {
-        let report = json!({ "name": "db", "status": state, "events_processed": 9, "errors_count": 1, "last_error": "no", "retained_wal_bytes": wal });
-        world.fleet.report("source/db", report);
-        world.pass(200).await;
-        world.get(CONNECTS, "p")
-    };
-    let idle = after("running", 5000).await;
-    assert_eq!(idle["status"]["phase"], "Ready");
-    assert_eq!(idle["status"]["connectors"][0]["recordsPerSecond"], 0);
-    assert_eq!(after("running", 90_000).await, idle);
-
-    // The error count has not changed for minutes.
-    let failed = after("failed", 100 << 20).await;
-    let source = &failed["status"]["connectors"][0];
-    assert_eq!(source["state"], "Failing");
-    assert_eq!(source["replicationSlot"], "shop");
-    assert_eq!(source["retainedWalBytes"], 64 << 20);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_source_that_missed_changes_is_reported_with_the_command_to_start_over() {
-    let world = one_of_each().await;
-    apply(&world, postgres("shop")).await;
-    let report = json!({ "name": "db", "status": "unhealthy", "errors_count": 1, "last_error": "no", "changes_missing": "the slot is gone" });
-    world.fleet.report("source/db", report);
-    world.pass(200).await;
-    let status = world.status(CONNECTS, "p");
-    let source = &status["connectors"][0];
-    assert_eq!(source["reason"], "ChangesMissing");
-    let command = format!(
-        "kubectl exec -n default {} -- /rivven-worker -c /etc/rivven/connect.yaml start-over db",
-        source["worker"].as_str().unwrap()
-    );
-    assert!(source["message"].as_str().unwrap().ends_with(&command));
-    assert!(status["message"].to_string().contains("the slot is gone"));
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_orphaned_replication_slot_causes_a_warning() {
     let world = one_of_each().await;
     let warnings = || world.warnings("ReplicationSlotKept");
@@ -172,24 +86,115 @@ async fn a_second_source_on_a_replication_slot_is_refused_and_the_first_keeps_ru
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn sink_starting_at_latest_gets_all_records_of_partitions_added_while_disabled() {
-    let world = one_of_each().await;
-    let mut sink = sink("latest", "*");
-    for enabled in [true, false] {
-        sink["enabled"] = json!(enabled);
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn sink_starting_at_latest_gets_all_records_of_a_topic_that_matches_later() {
+        let world = one_of_each().await;
+        let mut sink = sink("latest", "*");
+        sink["deadLetterTopic"] = json!("rejected");
+        apply(&world, json!({ "image": "rivven-worker", "sinks": [sink] })).await;
+        for topic in ["new", "rejected", CHECKPOINT] {
+            create_topic(&world, topic);
+            world.fleet.publish(topic, 1, 5, None);
+        }
+        world.pass(400).await;
+        assert_eq!(world.fleet.flushed_offsets("latest", "new"), [0, 0]);
+        for unread in ["rejected", CHECKPOINT] {
+            assert!(world.fleet.flushed_offsets("latest", unread).is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn added_sink_starting_at_latest_gets_all_records_of_its_first_matching_topic() {
+        let world = one_of_each().await;
+        let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
+        let spec = json!({ "sources": [source], "sinks": [sink("latest", "new.*")] });
+        apply(&world, spec).await;
+        assert_eq!(
+            world.status(CONNECTS, "p")["connectors"][1]["state"],
+            "Refused"
+        );
+        create_topic(&world, "new.orders");
+        world.fleet.publish("new.orders", 1, 5, None);
+        world.pass(400).await;
+        assert_eq!(world.fleet.flushed_offsets("latest", "new.orders"), [0, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn checkpoints_of_sources_do_not_expire() {
+        let world = one_of_each().await;
+        for topic in ["other", CHECKPOINT] {
+            create_topic(&world, topic);
+            world.fleet.publish(topic, 0, 1, Some(LONG_AGO));
+        }
+        world.pass(1500).await;
+        assert!(world.fleet.read("other", 0).0.is_empty());
+        assert_eq!(world.fleet.read(CHECKPOINT, 0).0, [0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn status_shows_source_state_and_wal_and_is_not_written_for_an_idle_database() {
+        let world = one_of_each().await;
+        apply(&world, postgres("shop")).await;
+        let after = async |state: &str, wal: u64| {
+            let report = json!({ "name": "db", "status": state, "events_processed": 9, "errors_count": 1, "last_error": "no", "retained_wal_bytes": wal });
+            world.fleet.report("source/db", report);
+            world.pass(200).await;
+            world.get(CONNECTS, "p")
+        };
+        let idle = after("running", 5000).await;
+        assert_eq!(idle["status"]["phase"], "Ready");
+        assert_eq!(idle["status"]["connectors"][0]["recordsPerSecond"], 0);
+        assert_eq!(after("running", 90_000).await, idle);
+
+        // The error count has not changed for minutes.
+        let failed = after("failed", 100 << 20).await;
+        let source = &failed["status"]["connectors"][0];
+        assert_eq!(source["state"], "Failing");
+        assert_eq!(source["replicationSlot"], "shop");
+        assert_eq!(source["retainedWalBytes"], 64 << 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_missed_changes_is_reported_with_the_command_to_start_over() {
+        let world = one_of_each().await;
+        apply(&world, postgres("shop")).await;
+        let report = json!({ "name": "db", "status": "unhealthy", "errors_count": 1, "last_error": "no", "changes_missing": "the slot is gone" });
+        world.fleet.report("source/db", report);
+        world.pass(200).await;
+        let status = world.status(CONNECTS, "p");
+        let source = &status["connectors"][0];
+        assert_eq!(source["reason"], "ChangesMissing");
+        let command = format!(
+            "kubectl exec -n default {} -- /rivven-worker -c /etc/rivven/connect.yaml start-over db",
+            source["worker"].as_str().unwrap()
+        );
+        assert!(source["message"].as_str().unwrap().ends_with(&command));
+        assert!(status["message"].to_string().contains("the slot is gone"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sink_starting_at_latest_gets_all_records_of_partitions_added_while_disabled() {
+        let world = one_of_each().await;
+        let mut sink = sink("latest", "*");
+        for enabled in [true, false] {
+            sink["enabled"] = json!(enabled);
+            apply(&world, json!({ "sinks": [sink] })).await;
+        }
+        assert_eq!(world.fleet.flushed_offsets("latest", "t"), [0]);
+        // Topic `t` gets a second partition.
+        for topic in ["t", "new"] {
+            create_topic(&world, topic);
+            world.fleet.publish(topic, 1, 5, None);
+        }
+        world.pass(400).await;
+        sink["enabled"] = json!(true);
         apply(&world, json!({ "sinks": [sink] })).await;
-    }
-    assert_eq!(world.fleet.flushed_offsets("latest", "t"), [0]);
-    // Topic `t` gets a second partition.
-    for topic in ["t", "new"] {
-        create_topic(&world, topic);
-        world.fleet.publish(topic, 1, 5, None);
-    }
-    world.pass(400).await;
-    sink["enabled"] = json!(true);
-    apply(&world, json!({ "sinks": [sink] })).await;
-    for topic in ["t", "new"] {
-        assert_eq!(world.fleet.flushed_offsets("latest", topic), [0, 0]);
+        for topic in ["t", "new"] {
+            assert_eq!(world.fleet.flushed_offsets("latest", topic), [0, 0]);
+        }
     }
 }

@@ -42,67 +42,6 @@ fn no_room() -> Behaviour {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_keeps_the_pod_from_starting_is_left_out_until_the_next_restart() {
-    let (check, proxy) = ("check-volume", "tls-proxy");
-    let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
-    for (name, behaviour, why, left) in [
-        (
-            check,
-            Behaviour::Waits(check, "ImagePullBackOff"),
-            "ImagePullBackOff",
-            "rivven wal-trimmer",
-        ),
-        (
-            check,
-            Behaviour::Waits(check, "CrashLoopBackOff"),
-            "exited",
-            "rivven tls-proxy wal-trimmer",
-        ),
-        (check, refused(), "quota", "rivven tls-proxy wal-trimmer"),
-        (
-            proxy,
-            Behaviour::Waits(proxy, "RunContainerError"),
-            "RunContainerError",
-            WITHOUT_PROXY,
-        ),
-        (proxy, refused(), "quota", WITHOUT_PROXY),
-        (proxy, no_room(), "Insufficient", WITHOUT_PROXY),
-    ] {
-        let (reason, kind) = if name == check {
-            ("VolumeUnchecked", "VolumeChecked")
-        } else {
-            ("ClientsUnprotected", "ClientsProtected")
-        };
-        for is_new in [true, false] {
-            println!("{name}: {behaviour:?}, new: {is_new}");
-            let mut world = if is_new {
-                World::started()
-            } else {
-                upgraded::<Fleet>(ALONE).await
-            };
-            with_container(&world, name, behaviour.clone());
-            if is_new {
-                world.apply(released());
-            } else {
-                world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
-            }
-            world.pass(50).await;
-            assert_phase(&status(&world), "Ready", reason);
-            assert_message(&condition(&status(&world), kind), why);
-            assert_eq!(names(&world), left);
-
-            let before = pods(&world);
-            with_container(&world, name, Behaviour::Ok);
-            restart_operator(&mut world).await;
-            assert_eq!(pods(&world), before);
-            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
-            restarted(&world, &before).await;
-            assert_eq!(names(&world), ALL);
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_proxy_stays_if_it_is_required_or_if_it_is_not_what_the_pod_waits_for() {
     for (name, is_required) in [("rivven", false), ("tls-proxy", true)] {
         let world: World = World::started();
@@ -248,4 +187,70 @@ async fn the_use_of_transactions_is_a_condition() {
         &condition(&status(&world), "TransactionsAtomic"),
         "proxyRefusesTransactions",
     );
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_container_that_keeps_the_pod_from_starting_is_left_out_until_the_next_restart() {
+        let (check, proxy) = ("check-volume", "tls-proxy");
+        let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
+        for (name, behaviour, why, left) in [
+            (
+                check,
+                Behaviour::Waits(check, "ImagePullBackOff"),
+                "ImagePullBackOff",
+                "rivven wal-trimmer",
+            ),
+            (
+                check,
+                Behaviour::Waits(check, "CrashLoopBackOff"),
+                "exited",
+                "rivven tls-proxy wal-trimmer",
+            ),
+            (check, refused(), "quota", "rivven tls-proxy wal-trimmer"),
+            (
+                proxy,
+                Behaviour::Waits(proxy, "RunContainerError"),
+                "RunContainerError",
+                WITHOUT_PROXY,
+            ),
+            (proxy, refused(), "quota", WITHOUT_PROXY),
+            (proxy, no_room(), "Insufficient", WITHOUT_PROXY),
+        ] {
+            let (reason, kind) = if name == check {
+                ("VolumeUnchecked", "VolumeChecked")
+            } else {
+                ("ClientsUnprotected", "ClientsProtected")
+            };
+            for is_new in [true, false] {
+                println!("{name}: {behaviour:?}, new: {is_new}");
+                let mut world = if is_new {
+                    World::started()
+                } else {
+                    upgraded::<Fleet>(ALONE).await
+                };
+                with_container(&world, name, behaviour.clone());
+                if is_new {
+                    world.apply(released());
+                } else {
+                    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+                }
+                world.pass(50).await;
+                assert_phase(&status(&world), "Ready", reason);
+                assert_message(&condition(&status(&world), kind), why);
+                assert_eq!(names(&world), left);
+
+                let before = pods(&world);
+                with_container(&world, name, Behaviour::Ok);
+                restart_operator(&mut world).await;
+                assert_eq!(pods(&world), before);
+                world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
+                restarted(&world, &before).await;
+                assert_eq!(names(&world), ALL);
+            }
+        }
+    }
 }

@@ -89,82 +89,6 @@ async fn rebuild(crash_after_write: Option<u64>) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_volume_is_rebuilt_whenever_the_operator_is_killed() {
-    for nth in cases(1..=rebuild(None).await) {
-        rebuild(Some(nth)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn each_rebuild_needs_its_own_request_and_nothing_is_pruned_until_it_is_acknowledged() {
-    let world = protected("OnRequest").await;
-    for _ in 0..2 {
-        lose_volume(&world, 0);
-        world.pass(200).await;
-        assert!(
-            message(&world).ends_with("kubectl rivven rebuild x -n default"),
-            "{}",
-            message(&world)
-        );
-        assert!(!has_started(&world) && !prunes(&world));
-        world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
-        rebuilt(&world).await;
-        assert!(!prunes(&world));
-        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
-        world.settle().await.unwrap();
-        assert!(prunes(&world) && condition(&status(&world), "RecordsLost").is_null());
-        assert_eq!(status(&world)["reason"], "AsWanted");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_rebuilt_while_the_node_is_unreachable() {
-    let world = protected("Automatic").await;
-    let (pod, claim) = (world.get("pods", "rivven-x-0"), world.uid(CLAIMS, CLAIM));
-    let set_ready = |ready: &str| {
-        world.sim.edit(
-            "nodes",
-            "",
-            pod["spec"]["nodeName"].as_str().unwrap(),
-            |node| node["status"]["conditions"] = json!([{ "type": "Ready", "status": ready }]),
-        );
-    };
-    set_ready("Unknown");
-    world.pass(400).await;
-    lose_volume(&world, 0);
-    world.pass(400).await;
-    assert_eq!(world.uid(CLAIMS, CLAIM), claim);
-    assert!(world.find("jobs.batch", "rivven-x-restore").is_none());
-    set_ready("True");
-    rebuilt(&world).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_volume_is_rebuilt_from_a_diverged_archive_up_to_the_time_that_the_user_sets() {
-    let world = protected("Automatic").await;
-    restores_end(
-        &world.sim,
-        Behaviour::EndsWith(4, "the archive has an unconfirmed loss".to_owned()),
-    );
-    lose_volume(&world, 0);
-    reports(&world, "RestoreFailed").await;
-    assert!(!has_started(&world));
-    rebuilds_succeed(&world);
-    world.annotate(
-        CLUSTERS,
-        "x",
-        "rivven.io/rebuild",
-        Some("2020-01-01T09:00:00Z"),
-    );
-    rebuilt(&world).await;
-    let job = world.get("jobs.batch", "rivven-x-restore");
-    assert!(
-        job.to_string()
-            .contains(r#""--until","2020-01-01T09:00:00Z""#)
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_rebuilt_volume_keeps_the_auto_expanded_size_of_the_lost_volume() {
     let world = protected("Automatic").await;
     changed(
@@ -234,67 +158,8 @@ async fn restored_records_expire_only_after_a_confirmation() {
     .await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_record_expires_until_a_rebuild_is_acknowledged() {
-    let world = protected("Automatic").await;
-    lose_volume(&world, 0);
-    rebuilt(&world).await;
-    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1, "config": { "retentionMs": 60_000 } });
-    world.apply(topic("orders", &spec));
-    ready(&world, 1).await.unwrap();
-
-    world.fleet.publish("orders", 0, 5, None);
-    world.pass(600).await;
-    assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
-    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
-    until(&world, "expired", |_| {
-        world.fleet.read("orders", 0).0.is_empty()
-    })
-    .await;
-}
-
 fn has_restore_job(world: &World) -> bool {
     world.find("jobs.batch", "rivven-x-restore").is_some()
-}
-
-#[tokio::test(start_paused = true)]
-async fn rebuilt_records_are_not_deleted_as_leftovers_of_an_earlier_topic() {
-    const MADE_AT: &str = "rivven.io/topic-made-at";
-    let world = protected("Automatic").await;
-    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1 });
-    world.apply(topic("orders", &spec));
-    ready(&world, 1).await.unwrap();
-    // Simulate a topic that the operator created while a deleted topic's records were still on disk.
-    let created_at = world.sim.now().timestamp_millis();
-    world.annotate(TOPICS, "orders", MADE_AT, Some(&created_at.to_string()));
-    world.settle().await.unwrap();
-
-    lose_volume(&world, 0);
-    until(&world, "the Job created", |_| has_restore_job(&world)).await;
-    // The model's Job writes nothing, so the test fills the new volume.
-    world.fleet.wipe();
-    let orders = Topic {
-        partitions: 1,
-        config: defaults(),
-    };
-    world.fleet.put(CLAIM, "orders", orders);
-    let an_hour_earlier = created_at - 3_600_000;
-    world.fleet.publish("orders", 0, 5, Some(an_hour_earlier));
-    world.fleet.publish("orders", 0, 1, None);
-    rebuilt(&world).await;
-    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
-    world.pass(400).await;
-    assert_eq!(world.phase(TOPICS, "orders"), "Ready");
-    assert_eq!(world.fleet.read("orders", 0).0, [0, 1, 2, 3, 4, 5]);
-
-    // If the topic was created after the rebuild, the older records count as leftovers and are deleted.
-    let now = world.sim.now().timestamp_millis();
-    world.fleet.publish("orders", 0, 1, Some(now));
-    world.annotate(TOPICS, "orders", MADE_AT, Some(&now.to_string()));
-    until(&world, "the leftovers deleted", |_| {
-        !world.fleet.read("orders", 0).0.contains(&0)
-    })
-    .await;
 }
 
 /// Stops the cluster and starts it again. Fails if a broker starts in between.
@@ -313,73 +178,212 @@ async fn stop_and_start(world: &World) {
     change(world, &json!({ "stopped": false }));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_stop_and_start_at_any_stage_of_a_rebuild_starts_no_empty_broker() {
-    for moment in ["lost", "rebuilding", "writing"] {
-        println!("stopped while {moment}");
-        let world = protected("OnRequest").await;
-        lose_volume(&world, 0);
-        world.pass(200).await;
-        if moment == "lost" {
-            stop_and_start(&world).await;
-            world.pass(200).await;
-        }
-        assert_eq!(status(&world)["reason"], "VolumeLost");
-        assert!(!has_started(&world) && !prunes(&world));
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-        world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
-        if moment == "rebuilding" {
-            until_reason(&world, "Rebuilding").await;
-            stop_and_start(&world).await;
-        } else if moment == "writing" {
-            until(&world, moment, |_| has_restore_job(&world)).await;
-            stop_and_start(&world).await;
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_volume_is_rebuilt_whenever_the_operator_is_killed() {
+        for nth in cases(1..=rebuild(None).await) {
+            rebuild(Some(nth)).await;
         }
-        rebuilt(&world).await;
-        assert_eq!(status(&world)["phase"], "Ready");
-        assert!(!prunes(&world));
     }
-}
 
-#[tokio::test(start_paused = true)]
-async fn data_that_the_backup_omits_is_reported_before_and_after_a_rebuild() {
-    let world = protected("OnRequest").await;
-    assert!(condition(&status(&world), "RebuildComplete").is_null());
-    let warns = async |spec: Value, words: &str| {
-        let edit = |backup: &mut Value| {
-            let all = backup["spec"].as_object_mut().unwrap();
-            all.extend(spec.as_object().unwrap().clone());
+    #[tokio::test(start_paused = true)]
+    async fn each_rebuild_needs_its_own_request_and_nothing_is_pruned_until_it_is_acknowledged() {
+        let world = protected("OnRequest").await;
+        for _ in 0..2 {
+            lose_volume(&world, 0);
+            world.pass(200).await;
+            assert!(
+                message(&world).ends_with("kubectl rivven rebuild x -n default"),
+                "{}",
+                message(&world)
+            );
+            assert!(!has_started(&world) && !prunes(&world));
+            world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+            rebuilt(&world).await;
+            assert!(!prunes(&world));
+            world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+            world.settle().await.unwrap();
+            assert!(prunes(&world) && condition(&status(&world), "RecordsLost").is_null());
+            assert_eq!(status(&world)["reason"], "AsWanted");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_rebuilt_while_the_node_is_unreachable() {
+        let world = protected("Automatic").await;
+        let (pod, claim) = (world.get("pods", "rivven-x-0"), world.uid(CLAIMS, CLAIM));
+        let set_ready = |ready: &str| {
+            world.sim.edit(
+                "nodes",
+                "",
+                pod["spec"]["nodeName"].as_str().unwrap(),
+                |node| node["status"]["conditions"] = json!([{ "type": "Ready", "status": ready }]),
+            );
         };
-        world.edit(BACKUPS, "b", edit);
-        until(&world, words, |status| {
-            condition(status, "RebuildComplete")
-                .to_string()
-                .contains(words)
+        set_ready("Unknown");
+        world.pass(400).await;
+        lose_volume(&world, 0);
+        world.pass(400).await;
+        assert_eq!(world.uid(CLAIMS, CLAIM), claim);
+        assert!(world.find("jobs.batch", "rivven-x-restore").is_none());
+        set_ready("True");
+        rebuilt(&world).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_volume_is_rebuilt_from_a_diverged_archive_up_to_the_time_that_the_user_sets() {
+        let world = protected("Automatic").await;
+        restores_end(
+            &world.sim,
+            Behaviour::EndsWith(4, "the archive has an unconfirmed loss".to_owned()),
+        );
+        lose_volume(&world, 0);
+        reports(&world, "RestoreFailed").await;
+        assert!(!has_started(&world));
+        rebuilds_succeed(&world);
+        world.annotate(
+            CLUSTERS,
+            "x",
+            "rivven.io/rebuild",
+            Some("2020-01-01T09:00:00Z"),
+        );
+        rebuilt(&world).await;
+        let job = world.get("jobs.batch", "rivven-x-restore");
+        assert!(
+            job.to_string()
+                .contains(r#""--until","2020-01-01T09:00:00Z""#)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_record_expires_until_a_rebuild_is_acknowledged() {
+        let world = protected("Automatic").await;
+        lose_volume(&world, 0);
+        rebuilt(&world).await;
+        let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1, "config": { "retentionMs": 60_000 } });
+        world.apply(topic("orders", &spec));
+        ready(&world, 1).await.unwrap();
+
+        world.fleet.publish("orders", 0, 5, None);
+        world.pass(600).await;
+        assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
+        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        until(&world, "expired", |_| {
+            world.fleet.read("orders", 0).0.is_empty()
         })
         .await;
-    };
-    warns(json!({ "suspend": true }), "is suspended").await;
-    let some = json!({ "suspend": false, "topics": { "include": ["orders"] } });
-    warns(some, "any topic that spec.topics").await;
-    let report =
-        json!({ "recoverableUntil": world.sim.now(), "behindSeconds": 1, "leftOut": "payments" });
-    world.fleet.report("follower", report);
-    warns(json!({}), "does not save: payments").await;
+    }
 
-    lose_volume(&world, 0);
-    reports(&world, "VolumeLost").await;
-    assert!(
-        condition(&status(&world), "RebuildComplete")
-            .to_string()
-            .contains("payments")
-    );
-    let result = json!({ "point": "20200101T020000Z", "records": 12, "leftOut": "payments", "missed": missed("", 150) });
-    restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));
-    world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
-    reports(&world, "RecordsLost").await;
-    let lost = condition(&status(&world), "RecordsLost").to_string();
-    assert!(
-        lost.contains("payments") && lost.contains("up to 150 records"),
-        "{lost}"
-    );
+    #[tokio::test(start_paused = true)]
+    async fn rebuilt_records_are_not_deleted_as_leftovers_of_an_earlier_topic() {
+        const MADE_AT: &str = "rivven.io/topic-made-at";
+        let world = protected("Automatic").await;
+        let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1 });
+        world.apply(topic("orders", &spec));
+        ready(&world, 1).await.unwrap();
+        // Simulate a topic that the operator created while a deleted topic's records were still on disk.
+        let created_at = world.sim.now().timestamp_millis();
+        world.annotate(TOPICS, "orders", MADE_AT, Some(&created_at.to_string()));
+        world.settle().await.unwrap();
+
+        lose_volume(&world, 0);
+        until(&world, "the Job created", |_| has_restore_job(&world)).await;
+        // The model's Job writes nothing, so the test fills the new volume.
+        world.fleet.wipe();
+        let orders = Topic {
+            partitions: 1,
+            config: defaults(),
+        };
+        world.fleet.put(CLAIM, "orders", orders);
+        let an_hour_earlier = created_at - 3_600_000;
+        world.fleet.publish("orders", 0, 5, Some(an_hour_earlier));
+        world.fleet.publish("orders", 0, 1, None);
+        rebuilt(&world).await;
+        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.pass(400).await;
+        assert_eq!(world.phase(TOPICS, "orders"), "Ready");
+        assert_eq!(world.fleet.read("orders", 0).0, [0, 1, 2, 3, 4, 5]);
+
+        // If the topic was created after the rebuild, the older records count as leftovers and are deleted.
+        let now = world.sim.now().timestamp_millis();
+        world.fleet.publish("orders", 0, 1, Some(now));
+        world.annotate(TOPICS, "orders", MADE_AT, Some(&now.to_string()));
+        until(&world, "the leftovers deleted", |_| {
+            !world.fleet.read("orders", 0).0.contains(&0)
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_and_start_at_any_stage_of_a_rebuild_starts_no_empty_broker() {
+        for moment in ["lost", "rebuilding", "writing"] {
+            println!("stopped while {moment}");
+            let world = protected("OnRequest").await;
+            lose_volume(&world, 0);
+            world.pass(200).await;
+            if moment == "lost" {
+                stop_and_start(&world).await;
+                world.pass(200).await;
+            }
+            assert_eq!(status(&world)["reason"], "VolumeLost");
+            assert!(!has_started(&world) && !prunes(&world));
+
+            world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+            if moment == "rebuilding" {
+                until_reason(&world, "Rebuilding").await;
+                stop_and_start(&world).await;
+            } else if moment == "writing" {
+                until(&world, moment, |_| has_restore_job(&world)).await;
+                stop_and_start(&world).await;
+            }
+            rebuilt(&world).await;
+            assert_eq!(status(&world)["phase"], "Ready");
+            assert!(!prunes(&world));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn data_that_the_backup_omits_is_reported_before_and_after_a_rebuild() {
+        let world = protected("OnRequest").await;
+        assert!(condition(&status(&world), "RebuildComplete").is_null());
+        let warns = async |spec: Value, words: &str| {
+            let edit = |backup: &mut Value| {
+                let all = backup["spec"].as_object_mut().unwrap();
+                all.extend(spec.as_object().unwrap().clone());
+            };
+            world.edit(BACKUPS, "b", edit);
+            until(&world, words, |status| {
+                condition(status, "RebuildComplete")
+                    .to_string()
+                    .contains(words)
+            })
+            .await;
+        };
+        warns(json!({ "suspend": true }), "is suspended").await;
+        let some = json!({ "suspend": false, "topics": { "include": ["orders"] } });
+        warns(some, "any topic that spec.topics").await;
+        let report = json!({ "recoverableUntil": world.sim.now(), "behindSeconds": 1, "leftOut": "payments" });
+        world.fleet.report("follower", report);
+        warns(json!({}), "does not save: payments").await;
+
+        lose_volume(&world, 0);
+        reports(&world, "VolumeLost").await;
+        assert!(
+            condition(&status(&world), "RebuildComplete")
+                .to_string()
+                .contains("payments")
+        );
+        let result = json!({ "point": "20200101T020000Z", "records": 12, "leftOut": "payments", "missed": missed("", 150) });
+        restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));
+        world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+        reports(&world, "RecordsLost").await;
+        let lost = condition(&status(&world), "RecordsLost").to_string();
+        assert!(
+            lost.contains("payments") && lost.contains("up to 150 records"),
+            "{lost}"
+        );
+    }
 }

@@ -102,48 +102,6 @@ async fn each_broker_is_restarted_once_and_the_writes_are_counted() {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn crash_at_any_write_rolls_each_broker_once() {
-    let reference = roll(|_, _| {}).await.unwrap();
-    let mut plans = 0;
-    for nth in cases(1..=reference.writes) {
-        let fault = [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply]
-            [usize::try_from(nth).unwrap() % 3];
-        let what = format!("{fault:?} at write {nth}");
-        let run = roll(|_, session| session.on_write(nth, fault)).await;
-        same(&reference, run, &what);
-        plans += 1;
-    }
-    println!(
-        "rollout, oracles 1 and 5: {} writes, plans: {plans}",
-        reference.writes
-    );
-    assert_enough(plans, 15);
-}
-
-#[tokio::test(start_paused = true)]
-async fn crash_or_a_lost_reply_at_any_call_rolls_each_broker_once() {
-    let reference = roll(|_, _| {}).await.unwrap();
-    let mut plans = 0;
-    for nth in cases(1..=reference.calls) {
-        let fault = CALL_FAULTS[usize::try_from(nth).unwrap() % CALL_FAULTS.len()];
-        let what = format!("{fault:?} at call {nth}");
-        let run = roll(|world, session| {
-            world
-                .fleet
-                .on_call(session, world.fleet.calls() + nth, fault);
-        })
-        .await;
-        same(&reference, run, &what);
-        plans += 1;
-    }
-    println!(
-        "rollout, oracles 2 and 5: {} calls, plans: {plans}",
-        reference.calls
-    );
-    assert_enough(plans, 3);
-}
-
 /// Uses a custom build, whose clustering support is declared only by the capabilities annotation.
 #[tokio::test(start_paused = true)]
 async fn removing_the_clustering_capability_does_not_restart_members() {
@@ -165,140 +123,6 @@ async fn removing_the_clustering_capability_does_not_restart_members() {
     world.settle().await.unwrap();
     assert_phase(&status(&world), "Ready", "BrokerCannotCluster");
     assert_eq!(seen(&world), before, "restarted as what they are not");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_broken_image_halts_the_rollout_and_reverting_it_recovers() {
-    let (world, _) = serving().await;
-    world.sim.behave_image(
-        "localhost/broken:0.1.0",
-        Behaviour::CrashLoop("no such option --frobnicate".to_owned()),
-    );
-    let before: Vec<String> = PODS.iter().map(|pod| world.uid("pods", pod)).collect();
-    let set = |world: &World<Clustered>| world.get(SETS, "rivven-x");
-    let template = set(&world)["spec"]["template"].clone();
-    let since = world.log().effective().0.len();
-    change(&world, &json!({ "image": "localhost/broken" }));
-    let halted = async {
-        while items(&status(&world)["conditions"]).all(|c| c["reason"] != "RolloutHalted") {
-            world.pass(1).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_mins(10), halted)
-        .await
-        .expect("halted");
-    world.pass(120).await;
-    let one = evicted(&world, since);
-    assert_eq!(
-        one.len(),
-        1,
-        "a broken first broker takes no second one down: {one:?}"
-    );
-    let now = status(&world);
-    assert_eq!(now["phase"], "Degraded", "{now:#}");
-    assert!(
-        now["message"].as_str().unwrap().contains("frobnicate"),
-        "its last words: {now:#}"
-    );
-    assert_eq!(
-        set(&world)["spec"]["template"],
-        template,
-        "the last proven template"
-    );
-    let broken = world.uid("pods", &one[0]);
-
-    // A pod that is recreated outside of the rollout uses the last working template. The halt remains.
-    world.delete("pods", &one[0]);
-    world.settle().await.unwrap();
-    let now = status(&world);
-    assert_phase(&now, "Ready", "RolloutHalted");
-    assert_ne!(world.uid("pods", &one[0]), broken);
-
-    // A new value of the annotation retries the rollout. Afterwards the spec is reverted.
-    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("again"));
-    let two = async {
-        while evicted(&world, since).len() < 2 || status(&world)["phase"] != "Degraded" {
-            world.pass(1).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_mins(10), two)
-        .await
-        .expect("tried again");
-    world.edit(CLUSTERS, "x", |x| {
-        x["metadata"]["annotations"]
-            .as_object_mut()
-            .unwrap()
-            .remove("rivven.io/restarted-at");
-        x["spec"]["image"] = json!("ghcr.io/hupe1980/rivven");
-        x["metadata"]["generation"] = json!(x["metadata"]["generation"].as_i64().unwrap() + 1);
-    });
-    world.settle().await.unwrap();
-    let now = status(&world);
-    assert_phase(&now, "Ready", "AsWanted");
-    assert_eq!(set(&world)["spec"]["template"], template);
-    assert!(
-        set(&world)["metadata"]["annotations"]
-            .get("rivven.io/halted")
-            .is_none(),
-        "nothing is halted any more"
-    );
-    let untouched = PODS
-        .iter()
-        .zip(&before)
-        .filter(|(pod, before)| world.uid("pods", pod) == **before)
-        .count();
-    assert_eq!(untouched, 2, "only one broker was ever touched");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_annotation_restarts_one_broker_or_all() {
-    let (world, _) = serving().await;
-    let since = world.log().effective().0.len();
-    world.annotate("pods", "rivven-x-1", "rivven.io/restart", Some("true"));
-    world.settle().await.unwrap();
-    assert_eq!(evicted(&world, since), ["rivven-x-1"]);
-    assert_eq!(status(&world)["phase"], "Ready");
-    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("2026-03-01"));
-    world.settle().await.unwrap();
-    assert_eq!(evicted(&world, since).len(), 4);
-    assert_eq!(status(&world)["phase"], "Ready");
-}
-
-#[tokio::test(start_paused = true)]
-async fn restarts_wait_until_the_maintenance_window_opens() {
-    let (world, _) = serving().await;
-    let since = world.log().effective().0.len();
-    let opens = world.sim.now() + chrono::Duration::minutes(10);
-    let window =
-        json!([{ "schedule": opens.format("%M %H * * *").to_string(), "durationMinutes": 60 }]);
-    change(
-        &world,
-        &json!({ "maintenanceWindows": window, "config": { "logLevel": "debug" } }),
-    );
-    let waits = async {
-        while status(&world)["reason"] != "OutsideMaintenanceWindow" {
-            world.pass(1).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_mins(5), waits)
-        .await
-        .expect("waits");
-    assert!(evicted(&world, since).is_empty());
-    let now = status(&world);
-    assert_eq!(
-        now["plan"].as_array().unwrap().len(),
-        3,
-        "what will come: {now:#}"
-    );
-    let blocked = items(&now["brokers"])
-        .filter(|b| b["blockedBy"].is_array())
-        .count();
-    assert_eq!(blocked, 1, "who waits: {now:#}");
-    world.sim.advance(std::time::Duration::from_mins(10));
-    tokio::time::sleep(std::time::Duration::from_mins(10)).await;
-    world.settle().await.unwrap();
-    assert_eq!(evicted(&world, since).len(), 3);
-    assert_eq!(status(&world)["phase"], "Ready");
 }
 
 #[tokio::test(start_paused = true)]
@@ -327,83 +151,263 @@ async fn a_stopping_broker_is_listed_once_in_blocked_by() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_foreign_disruption_budget_is_reported_and_respected() {
-    let (world, _) = serving().await;
-    let since = world.log().effective().0.len();
-    let budget =
-        json!({ "minAvailable": 3, "selector": { "matchLabels": { "rivven.io/cluster": "x" } } });
-    world.apply(json!({
-        "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
-        "metadata": { "name": "theirs", "namespace": "default" }, "spec": budget,
-    }));
-    change(&world, &json!({ "config": { "logLevel": "debug" } }));
-    until_reason(&world, "EvictionHeld").await;
-    assert_eq!(status(&world)["phase"], "Upgrading");
-    assert!(evicted(&world, since).is_empty(), "the budget is kept");
-    world.delete("poddisruptionbudgets.policy", "theirs");
-    as_wanted(&world).await;
-    assert_eq!(evicted(&world, since).len(), 3);
-}
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn a_step_that_keeps_failing_is_reported_once_and_retried_with_back_off() {
-    let reported = async |failures: u64| {
-        let (world, session) = serving().await;
+    #[tokio::test(start_paused = true)]
+    async fn crash_at_any_write_rolls_each_broker_once() {
+        let reference = roll(|_, _| {}).await.unwrap();
+        let mut plans = 0;
+        for nth in cases(1..=reference.writes) {
+            let fault = [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply]
+                [usize::try_from(nth).unwrap() % 3];
+            let what = format!("{fault:?} at write {nth}");
+            let run = roll(|_, session| session.on_write(nth, fault)).await;
+            same(&reference, run, &what);
+            plans += 1;
+        }
+        println!(
+            "rollout, oracles 1 and 5: {} writes, plans: {plans}",
+            reference.writes
+        );
+        assert_enough(plans, 15);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn crash_or_a_lost_reply_at_any_call_rolls_each_broker_once() {
+        let reference = roll(|_, _| {}).await.unwrap();
+        let mut plans = 0;
+        for nth in cases(1..=reference.calls) {
+            let fault = CALL_FAULTS[usize::try_from(nth).unwrap() % CALL_FAULTS.len()];
+            let what = format!("{fault:?} at call {nth}");
+            let run = roll(|world, session| {
+                world
+                    .fleet
+                    .on_call(session, world.fleet.calls() + nth, fault);
+            })
+            .await;
+            same(&reference, run, &what);
+            plans += 1;
+        }
+        println!(
+            "rollout, oracles 2 and 5: {} calls, plans: {plans}",
+            reference.calls
+        );
+        assert_enough(plans, 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broken_image_halts_the_rollout_and_reverting_it_recovers() {
+        let (world, _) = serving().await;
+        world.sim.behave_image(
+            "localhost/broken:0.1.0",
+            Behaviour::CrashLoop("no such option --frobnicate".to_owned()),
+        );
+        let before: Vec<String> = PODS.iter().map(|pod| world.uid("pods", pod)).collect();
+        let set = |world: &World<Clustered>| world.get(SETS, "rivven-x");
+        let template = set(&world)["spec"]["template"].clone();
         let since = world.log().effective().0.len();
-        let evictions = || Matcher {
-            subresource: Some("eviction".to_owned()),
-            ..Matcher::plural("pods")
+        change(&world, &json!({ "image": "localhost/broken" }));
+        let halted = async {
+            while items(&status(&world)["conditions"]).all(|c| c["reason"] != "RolloutHalted") {
+                world.pass(1).await;
+            }
         };
-        (1..=failures).for_each(|nth| session.on(evictions(), nth, Fault::Answer(500)));
-        let began = tokio::time::Instant::now();
-        change(&world, &json!({ "config": { "logLevel": "debug" } }));
-        until(&world, "the first step", |_| {
-            !evicted(&world, since).is_empty()
-        })
-        .await;
-        let log = world.log().effective();
-        let statuses = log.0[since..]
+        tokio::time::timeout(std::time::Duration::from_mins(10), halted)
+            .await
+            .expect("halted");
+        world.pass(120).await;
+        let one = evicted(&world, since);
+        assert_eq!(
+            one.len(),
+            1,
+            "a broken first broker takes no second one down: {one:?}"
+        );
+        let now = status(&world);
+        assert_eq!(now["phase"], "Degraded", "{now:#}");
+        assert!(
+            now["message"].as_str().unwrap().contains("frobnicate"),
+            "its last words: {now:#}"
+        );
+        assert_eq!(
+            set(&world)["spec"]["template"],
+            template,
+            "the last proven template"
+        );
+        let broken = world.uid("pods", &one[0]);
+
+        // A pod that is recreated outside of the rollout uses the last working template. The halt remains.
+        world.delete("pods", &one[0]);
+        world.settle().await.unwrap();
+        let now = status(&world);
+        assert_phase(&now, "Ready", "RolloutHalted");
+        assert_ne!(world.uid("pods", &one[0]), broken);
+
+        // A new value of the annotation retries the rollout. Afterwards the spec is reverted.
+        world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("again"));
+        let two = async {
+            while evicted(&world, since).len() < 2 || status(&world)["phase"] != "Degraded" {
+                world.pass(1).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_mins(10), two)
+            .await
+            .expect("tried again");
+        world.edit(CLUSTERS, "x", |x| {
+            x["metadata"]["annotations"]
+                .as_object_mut()
+                .unwrap()
+                .remove("rivven.io/restarted-at");
+            x["spec"]["image"] = json!("ghcr.io/hupe1980/rivven");
+            x["metadata"]["generation"] = json!(x["metadata"]["generation"].as_i64().unwrap() + 1);
+        });
+        world.settle().await.unwrap();
+        let now = status(&world);
+        assert_phase(&now, "Ready", "AsWanted");
+        assert_eq!(set(&world)["spec"]["template"], template);
+        assert!(
+            set(&world)["metadata"]["annotations"]
+                .get("rivven.io/halted")
+                .is_none(),
+            "nothing is halted any more"
+        );
+        let untouched = PODS
             .iter()
-            .filter(|entry| entry.key.plural == "rivvenclusters")
+            .zip(&before)
+            .filter(|(pod, before)| world.uid("pods", pod) == **before)
             .count();
-        let took = began.elapsed();
-        until(&world, "as wanted", |status| {
-            status["reason"] == "AsWanted" && evicted(&world, since).len() == 3
-        })
-        .await;
-        (statuses, took)
-    };
-    let (quiet, quick) = reported(0).await;
-    let (statuses, took) = reported(6).await;
-    println!(
-        "six refusals of one step: {statuses} statuses in {took:?} until it is done; without them {quiet} in {quick:?}"
-    );
-    assert!(statuses <= quiet + 4, "told once");
-    assert!(
-        took >= quick + std::time::Duration::from_secs(10),
-        "tried with back-off"
-    );
-}
+        assert_eq!(untouched, 2, "only one broker was ever touched");
+    }
 
-/// A drain can delete the pod between the observation and the eviction.
-#[tokio::test(start_paused = true)]
-async fn an_eviction_that_finds_no_pod_is_not_reported_as_a_failure() {
-    let warnings = async |code| {
-        let (world, session) = serving().await;
+    #[tokio::test(start_paused = true)]
+    async fn an_annotation_restarts_one_broker_or_all() {
+        let (world, _) = serving().await;
         let since = world.log().effective().0.len();
-        let evictions = Matcher {
-            subresource: Some("eviction".to_owned()),
-            ..Matcher::plural("pods")
+        world.annotate("pods", "rivven-x-1", "rivven.io/restart", Some("true"));
+        world.settle().await.unwrap();
+        assert_eq!(evicted(&world, since), ["rivven-x-1"]);
+        assert_eq!(status(&world)["phase"], "Ready");
+        world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("2026-03-01"));
+        world.settle().await.unwrap();
+        assert_eq!(evicted(&world, since).len(), 4);
+        assert_eq!(status(&world)["phase"], "Ready");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restarts_wait_until_the_maintenance_window_opens() {
+        let (world, _) = serving().await;
+        let since = world.log().effective().0.len();
+        let opens = world.sim.now() + chrono::Duration::minutes(10);
+        let window =
+            json!([{ "schedule": opens.format("%M %H * * *").to_string(), "durationMinutes": 60 }]);
+        change(
+            &world,
+            &json!({ "maintenanceWindows": window, "config": { "logLevel": "debug" } }),
+        );
+        let waits = async {
+            while status(&world)["reason"] != "OutsideMaintenanceWindow" {
+                world.pass(1).await;
+            }
         };
-        session.on(evictions, 1, Fault::Answer(code));
+        tokio::time::timeout(std::time::Duration::from_mins(5), waits)
+            .await
+            .expect("waits");
+        assert!(evicted(&world, since).is_empty());
+        let now = status(&world);
+        assert_eq!(
+            now["plan"].as_array().unwrap().len(),
+            3,
+            "what will come: {now:#}"
+        );
+        let blocked = items(&now["brokers"])
+            .filter(|b| b["blockedBy"].is_array())
+            .count();
+        assert_eq!(blocked, 1, "who waits: {now:#}");
+        world.sim.advance(std::time::Duration::from_mins(10));
+        tokio::time::sleep(std::time::Duration::from_mins(10)).await;
+        world.settle().await.unwrap();
+        assert_eq!(evicted(&world, since).len(), 3);
+        assert_eq!(status(&world)["phase"], "Ready");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_foreign_disruption_budget_is_reported_and_respected() {
+        let (world, _) = serving().await;
+        let since = world.log().effective().0.len();
+        let budget = json!({ "minAvailable": 3, "selector": { "matchLabels": { "rivven.io/cluster": "x" } } });
+        world.apply(json!({
+            "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
+            "metadata": { "name": "theirs", "namespace": "default" }, "spec": budget,
+        }));
         change(&world, &json!({ "config": { "logLevel": "debug" } }));
-        until(&world, "an eviction", |_| {
-            !evicted(&world, since).is_empty()
-        })
-        .await;
-        world.warnings("StepFailed")
-    };
-    assert!(warnings(500).await > 0);
-    assert_eq!(warnings(404).await, 0);
+        until_reason(&world, "EvictionHeld").await;
+        assert_eq!(status(&world)["phase"], "Upgrading");
+        assert!(evicted(&world, since).is_empty(), "the budget is kept");
+        world.delete("poddisruptionbudgets.policy", "theirs");
+        as_wanted(&world).await;
+        assert_eq!(evicted(&world, since).len(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_that_keeps_failing_is_reported_once_and_retried_with_back_off() {
+        let reported = async |failures: u64| {
+            let (world, session) = serving().await;
+            let since = world.log().effective().0.len();
+            let evictions = || Matcher {
+                subresource: Some("eviction".to_owned()),
+                ..Matcher::plural("pods")
+            };
+            (1..=failures).for_each(|nth| session.on(evictions(), nth, Fault::Answer(500)));
+            let began = tokio::time::Instant::now();
+            change(&world, &json!({ "config": { "logLevel": "debug" } }));
+            until(&world, "the first step", |_| {
+                !evicted(&world, since).is_empty()
+            })
+            .await;
+            let log = world.log().effective();
+            let statuses = log.0[since..]
+                .iter()
+                .filter(|entry| entry.key.plural == "rivvenclusters")
+                .count();
+            let took = began.elapsed();
+            until(&world, "as wanted", |status| {
+                status["reason"] == "AsWanted" && evicted(&world, since).len() == 3
+            })
+            .await;
+            (statuses, took)
+        };
+        let (quiet, quick) = reported(0).await;
+        let (statuses, took) = reported(6).await;
+        println!(
+            "six refusals of one step: {statuses} statuses in {took:?} until it is done; without them {quiet} in {quick:?}"
+        );
+        assert!(statuses <= quiet + 4, "told once");
+        assert!(
+            took >= quick + std::time::Duration::from_secs(10),
+            "tried with back-off"
+        );
+    }
+
+    /// A drain can delete the pod between the observation and the eviction.
+    #[tokio::test(start_paused = true)]
+    async fn an_eviction_that_finds_no_pod_is_not_reported_as_a_failure() {
+        let warnings = async |code| {
+            let (world, session) = serving().await;
+            let since = world.log().effective().0.len();
+            let evictions = Matcher {
+                subresource: Some("eviction".to_owned()),
+                ..Matcher::plural("pods")
+            };
+            session.on(evictions, 1, Fault::Answer(code));
+            change(&world, &json!({ "config": { "logLevel": "debug" } }));
+            until(&world, "an eviction", |_| {
+                !evicted(&world, since).is_empty()
+            })
+            .await;
+            world.warnings("StepFailed")
+        };
+        assert!(warnings(500).await > 0);
+        assert_eq!(warnings(404).await, 0);
+    }
 }

@@ -124,26 +124,6 @@ async fn out_and_in(
 }
 
 #[tokio::test(start_paused = true)]
-async fn scaling_from_three_to_five_and_back_loses_no_record() {
-    let began = std::time::Instant::now();
-    let played = out_and_in(5, 6, |_, _| {}).await.unwrap();
-    println!(
-        "3 to 5 to 3: {} records, {} lost, {} writes, {} of them no status, {} calls, {:?}",
-        RECORDS,
-        played.lost,
-        played.writes - played.before.0,
-        played.changes,
-        played.calls - played.before.1,
-        began.elapsed()
-    );
-    assert_eq!(played.lost, 0);
-    // Scaling out takes 7 writes: apply the ConfigMap and StatefulSet, scale, record and clear the
-    // moves, and mark both objects as working. Scaling in takes the same 4 object writes. Each removed
-    // broker takes 5: record and clear the moves, annotate its claim, scale, and delete the claim.
-    assert_eq!(played.changes, 7 + 4 + 2 * 5);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_leader_transfers_leadership_before_it_is_removed() {
     let world = World::<Clustered>::with_ready(of(4, false)).await;
     fill(&world, 2).await;
@@ -214,43 +194,6 @@ async fn crash_at_any_write(fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_before_any_write_ends_with_the_same_brokers_and_every_record() {
-    crash_at_any_write(Fault::CutBefore).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn crash_after_any_write_ends_with_the_same_brokers_and_every_record() {
-    crash_at_any_write(Fault::CutAfter).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn lost_reply_at_any_write_ends_with_the_same_brokers_and_every_record() {
-    crash_at_any_write(Fault::LoseReply).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn crash_or_a_lost_reply_at_any_call_ends_with_the_same_brokers_and_every_record() {
-    let reference = out_and_in(MOST, PARTITIONS, |_, _| {}).await.unwrap();
-    let mut plans = 0;
-    for nth in cases(reference.before.1 + 1..=reference.calls) {
-        for fault in CALL_FAULTS {
-            let what = format!("{fault:?} at call {nth}");
-            let run = out_and_in(MOST, PARTITIONS, |world, session| {
-                world.fleet.on_call(session, nth, fault);
-            })
-            .await;
-            same(&reference, run, &what);
-            plans += 1;
-        }
-    }
-    println!(
-        "scaling, oracles 2 and 5: {} calls, plans: {plans}",
-        reference.calls - reference.before.1
-    );
-    assert_enough(plans, 28);
-}
-
-#[tokio::test(start_paused = true)]
 async fn scaling_below_the_replication_factor_is_refused_and_names_the_partitions() {
     let world = World::<Clustered>::with_ready(of(3, false)).await;
     fill(&world, 2).await;
@@ -315,27 +258,6 @@ async fn a_topic_that_was_just_created_prevents_scaling_below_its_replicas() {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn scaling_from_one_to_three_and_back_loses_no_record() {
-    let world = World::<Clustered>::with_ready(of(1, false)).await;
-    fill(&world, 3).await;
-    scale(&world, 3);
-    ready(&world, 3).await.unwrap();
-    assert_eq!(
-        loads(&partitions(&world).await).len(),
-        1,
-        "without rebalance, replicas stay where they are"
-    );
-    scale(&world, 1);
-    ready(&world, 1).await.unwrap();
-    assert_eq!((lost(&world).await, world.fleet.begun()), (0, 1));
-    assert_eq!(
-        (pods(&world, "pods").len(), pods(&world, CLAIMS).len()),
-        (1, 1)
-    );
-    println!("1 to 3 to 1: {RECORDS} records, 0 lost");
-}
-
 /// Sequences of replica counts, each with the seconds until the next count is applied.
 const MINDS: [&[(u32, u64)]; 6] = [
     &[(5, 3), (4, 0)],
@@ -346,79 +268,162 @@ const MINDS: [&[(u32, u64)]; 6] = [
     &[(5, 200), (3, 20), (4, 5), (3, 0)],
 ];
 
-#[tokio::test(start_paused = true)]
-async fn scaling_that_is_changed_midway_converges_to_the_last_spec() {
-    for minds in MINDS {
-        let world = World::<Clustered>::with_ready(of(3, true)).await;
-        fill(&world, 6).await;
-        for (replicas, seconds) in minds {
-            scale(&world, *replicas);
-            world.pass(*seconds).await;
-        }
-        let wanted = minds.last().unwrap().0;
-        ready(&world, wanted)
-            .await
-            .unwrap_or_else(|why| panic!("{minds:?}: {why}"));
-        let partitions = partitions(&world).await;
-        assert!(
-            partitions
-                .iter()
-                .all(|p| p.replicas.len() == 3 && p.isr.len() == 3),
-            "{minds:?}: {partitions:?}"
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_from_three_to_five_and_back_loses_no_record() {
+        let began = std::time::Instant::now();
+        let played = out_and_in(5, 6, |_, _| {}).await.unwrap();
+        println!(
+            "3 to 5 to 3: {} records, {} lost, {} writes, {} of them no status, {} calls, {:?}",
+            RECORDS,
+            played.lost,
+            played.writes - played.before.0,
+            played.changes,
+            played.calls - played.before.1,
+            began.elapsed()
         );
-        assert_eq!(pods(&world, CLAIMS).len(), wanted as usize, "{minds:?}");
-        assert_eq!(
-            (lost(&world).await, world.fleet.begun()),
-            (0, 1),
-            "{minds:?}"
-        );
+        assert_eq!(played.lost, 0);
+        // Scaling out takes 7 writes: apply the ConfigMap and StatefulSet, scale, record and clear the
+        // moves, and mark both objects as working. Scaling in takes the same 4 object writes. Each removed
+        // broker takes 5: record and clear the moves, annotate its claim, scale, and delete the claim.
+        assert_eq!(played.changes, 7 + 4 + 2 * 5);
     }
-    println!("changes of mind: plans: {}", MINDS.len());
-}
 
-#[tokio::test(start_paused = true)]
-async fn a_retained_volume_is_reused_only_after_adoption() {
-    let world = World::<Clustered>::started();
-    let mut keeping = of(4, false);
-    keeping["spec"]["storage"]["scaleInPolicy"] = json!("Retain");
-    world.apply(keeping);
-    ready(&world, 4).await.unwrap();
-    fill(&world, 4).await;
-    scale(&world, 3);
-    ready(&world, 3).await.unwrap();
-    let claims = pods(&world, CLAIMS);
-    assert_eq!(claims.len(), 4, "{claims:?}");
-    scale(&world, 4);
-    world.settle().await.unwrap();
-    let status = status(&world);
-    assert_phase(&status, "Degraded", "StaleVolume");
-    assert_eq!(pods(&world, "pods").len(), 3, "nothing starts on it");
-    world.apply(json!({
-        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster",
-        "metadata": { "name": "x", "annotations": { "rivven.io/adopt-volumes": "true" } },
-    }));
-    ready(&world, 4).await.unwrap();
-    assert_eq!(lost(&world).await, 0);
-}
+    #[tokio::test(start_paused = true)]
+    async fn crash_before_any_write_ends_with_the_same_brokers_and_every_record() {
+        crash_at_any_write(Fault::CutBefore).await;
+    }
 
-#[tokio::test(start_paused = true)]
-async fn a_manually_scaled_stateful_set_is_scaled_back() {
-    let world = World::<Clustered>::with_ready(of(3, false)).await;
-    fill(&world, 3).await;
-    for by_hand in [2, 5, 1, 0] {
-        world.apply(json!({
-            "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": { "name": "rivven-x" },
-            "spec": { "replicas": by_hand },
-        }));
-        ready(&world, 3)
-            .await
-            .unwrap_or_else(|why| panic!("{by_hand}: {why}"));
-        let set = world.get(SETS, "rivven-x");
-        assert_eq!(set["spec"]["replicas"], 3, "{by_hand}");
-        assert_eq!(
-            (lost(&world).await, world.fleet.begun()),
-            (0, 1),
-            "{by_hand}"
+    #[tokio::test(start_paused = true)]
+    async fn crash_after_any_write_ends_with_the_same_brokers_and_every_record() {
+        crash_at_any_write(Fault::CutAfter).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_reply_at_any_write_ends_with_the_same_brokers_and_every_record() {
+        crash_at_any_write(Fault::LoseReply).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn crash_or_a_lost_reply_at_any_call_ends_with_the_same_brokers_and_every_record() {
+        let reference = out_and_in(MOST, PARTITIONS, |_, _| {}).await.unwrap();
+        let mut plans = 0;
+        for nth in cases(reference.before.1 + 1..=reference.calls) {
+            for fault in CALL_FAULTS {
+                let what = format!("{fault:?} at call {nth}");
+                let run = out_and_in(MOST, PARTITIONS, |world, session| {
+                    world.fleet.on_call(session, nth, fault);
+                })
+                .await;
+                same(&reference, run, &what);
+                plans += 1;
+            }
+        }
+        println!(
+            "scaling, oracles 2 and 5: {} calls, plans: {plans}",
+            reference.calls - reference.before.1
         );
+        assert_enough(plans, 28);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_from_one_to_three_and_back_loses_no_record() {
+        let world = World::<Clustered>::with_ready(of(1, false)).await;
+        fill(&world, 3).await;
+        scale(&world, 3);
+        ready(&world, 3).await.unwrap();
+        assert_eq!(
+            loads(&partitions(&world).await).len(),
+            1,
+            "without rebalance, replicas stay where they are"
+        );
+        scale(&world, 1);
+        ready(&world, 1).await.unwrap();
+        assert_eq!((lost(&world).await, world.fleet.begun()), (0, 1));
+        assert_eq!(
+            (pods(&world, "pods").len(), pods(&world, CLAIMS).len()),
+            (1, 1)
+        );
+        println!("1 to 3 to 1: {RECORDS} records, 0 lost");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_that_is_changed_midway_converges_to_the_last_spec() {
+        for minds in MINDS {
+            let world = World::<Clustered>::with_ready(of(3, true)).await;
+            fill(&world, 6).await;
+            for (replicas, seconds) in minds {
+                scale(&world, *replicas);
+                world.pass(*seconds).await;
+            }
+            let wanted = minds.last().unwrap().0;
+            ready(&world, wanted)
+                .await
+                .unwrap_or_else(|why| panic!("{minds:?}: {why}"));
+            let partitions = partitions(&world).await;
+            assert!(
+                partitions
+                    .iter()
+                    .all(|p| p.replicas.len() == 3 && p.isr.len() == 3),
+                "{minds:?}: {partitions:?}"
+            );
+            assert_eq!(pods(&world, CLAIMS).len(), wanted as usize, "{minds:?}");
+            assert_eq!(
+                (lost(&world).await, world.fleet.begun()),
+                (0, 1),
+                "{minds:?}"
+            );
+        }
+        println!("changes of mind: plans: {}", MINDS.len());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_retained_volume_is_reused_only_after_adoption() {
+        let world = World::<Clustered>::started();
+        let mut keeping = of(4, false);
+        keeping["spec"]["storage"]["scaleInPolicy"] = json!("Retain");
+        world.apply(keeping);
+        ready(&world, 4).await.unwrap();
+        fill(&world, 4).await;
+        scale(&world, 3);
+        ready(&world, 3).await.unwrap();
+        let claims = pods(&world, CLAIMS);
+        assert_eq!(claims.len(), 4, "{claims:?}");
+        scale(&world, 4);
+        world.settle().await.unwrap();
+        let status = status(&world);
+        assert_phase(&status, "Degraded", "StaleVolume");
+        assert_eq!(pods(&world, "pods").len(), 3, "nothing starts on it");
+        world.apply(json!({
+            "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster",
+            "metadata": { "name": "x", "annotations": { "rivven.io/adopt-volumes": "true" } },
+        }));
+        ready(&world, 4).await.unwrap();
+        assert_eq!(lost(&world).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manually_scaled_stateful_set_is_scaled_back() {
+        let world = World::<Clustered>::with_ready(of(3, false)).await;
+        fill(&world, 3).await;
+        for by_hand in [2, 5, 1, 0] {
+            world.apply(json!({
+                "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": { "name": "rivven-x" },
+                "spec": { "replicas": by_hand },
+            }));
+            ready(&world, 3)
+                .await
+                .unwrap_or_else(|why| panic!("{by_hand}: {why}"));
+            let set = world.get(SETS, "rivven-x");
+            assert_eq!(set["spec"]["replicas"], 3, "{by_hand}");
+            assert_eq!(
+                (lost(&world).await, world.fleet.begun()),
+                (0, 1),
+                "{by_hand}"
+            );
+        }
     }
 }

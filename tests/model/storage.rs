@@ -74,19 +74,6 @@ async fn grow(plan: impl FnOnce(&Session)) -> Result<Grown, String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resize_is_requested_once_while_the_claim_watch_lags() {
-    let asks = Matcher {
-        verb: Some(Verb::Patch),
-        ..Matcher::plural(CLAIMS)
-    };
-    let calm = grow(|_| {}).await.unwrap();
-    for nth in 1..=3 {
-        let plan = |session: &Session| session.on(asks.clone(), nth, Fault::ExpireWatches);
-        assert_eq!(grow(plan).await.unwrap().counts, calm.counts, "{nth}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn volumes_grow_and_no_pod_is_restarted() {
     let run = grow(|_| {}).await.unwrap();
     let lines: Vec<String> = run
@@ -99,32 +86,6 @@ async fn volumes_grow_and_no_pod_is_restarted() {
         "growth of three volumes: writes without statuses: {}",
         run.counts.values().sum::<usize>()
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn crash_at_any_write_still_expands_every_volume() {
-    let reference = grow(|_| {}).await.unwrap();
-    let mut plans = 0;
-    for nth in cases(1..=reference.writes) {
-        for fault in [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply] {
-            let what = format!("{fault:?} at write {nth}");
-            let run = grow(|session| session.on_write(nth, fault))
-                .await
-                .unwrap_or_else(|why| panic!("{what}: {why}"));
-            differ_nowhere(&reference.end, &run.end, &what);
-            // Each object must be written as often as without faults (oracle 5).
-            assert_eq!(
-                reference.counts, run.counts,
-                "{what}: how often each object was written"
-            );
-            plans += 1;
-        }
-    }
-    println!(
-        "storage, oracles 1 and 5: {} writes, plans: {plans}",
-        reference.writes
-    );
-    assert_enough(plans, 20);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,26 +118,6 @@ async fn infeasible_volume_resize_is_reported_and_can_be_reverted() {
     size(&world, "2Gi");
     grown(&world, "2Gi").await;
     assert_eq!(pods(&world), before);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_storage_class_without_expansion_is_reported_and_does_not_block_a_rollout() {
-    let (world, _) = serving::<Clustered>(&json!({
-        "replicas": 3, "version": "0.1.0", "storage": { "size": "1Gi", "storageClassName": "fixed" },
-    }))
-    .await;
-    let before = pods(&world);
-    size(&world, "2Gi");
-    until_reason(&world, "VolumeCannotExpand").await;
-    // A rollout proceeds although the expansion is blocked.
-    change(&world, &json!({ "config": { "logLevel": "debug" } }));
-    until(&world, "rolled", |_| {
-        pods(&world).iter().all(|uid| !before.contains(uid)) && pods(&world).len() == 3
-    })
-    .await;
-    assert_reason(&status(&world), "VolumeCannotExpand");
-    size(&world, "1Gi");
-    as_wanted(&world).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -236,39 +177,6 @@ async fn a_released_broker_stays_stopped_while_the_storage_retries_the_resize() 
     size(&world, "2Gi");
     until(&world, "set back", |status| status["phase"] == "Ready").await;
     assert_eq!(pods(&world).len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_broker_whose_claim_was_deleted_is_not_stopped() {
-    let (world, _) = serving::<Fleet>(
-        &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
-    )
-    .await;
-    let before = pods(&world);
-    world.delete(CLAIMS, "data-rivven-x-0");
-    until_reason(&world, "VolumeClaimDeleted").await;
-    world.settle().await.unwrap();
-    let away = |world: &World<Fleet>| {
-        let budget = world.get("poddisruptionbudgets.policy", "rivven-x-pdb");
-        budget["spec"]["maxUnavailable"].clone()
-    };
-    assert_eq!(away(&world), 0, "a drain would stop the broker too");
-    changed(
-        &world,
-        json!({ "config": { "logLevel": "debug" }, "storage": { "size": "2Gi" } }),
-    )
-    .await;
-    tokio::time::sleep(Duration::from_mins(30)).await;
-    world.settle().await.unwrap();
-    assert_eq!(pods(&world), before);
-    assert_in_phase(&status(&world), "Degraded");
-
-    // To start with an empty volume, the user deletes the pod and confirms the loss.
-    world.delete("pods", "rivven-x-0");
-    until_reason(&world, "RecordsGone").await;
-    world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
-    grown(&world, "2Gi").await;
-    assert_eq!(away(&world), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -352,4 +260,101 @@ async fn deleting_a_cluster_without_its_stateful_set_leaves_no_broker() {
     world.settle().await.unwrap();
     assert!(world.find(CLUSTERS, "x").is_none());
     assert!(pods(&world).is_empty(), "a broker is left behind");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_resize_is_requested_once_while_the_claim_watch_lags() {
+        let asks = Matcher {
+            verb: Some(Verb::Patch),
+            ..Matcher::plural(CLAIMS)
+        };
+        let calm = grow(|_| {}).await.unwrap();
+        for nth in 1..=3 {
+            let plan = |session: &Session| session.on(asks.clone(), nth, Fault::ExpireWatches);
+            assert_eq!(grow(plan).await.unwrap().counts, calm.counts, "{nth}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn crash_at_any_write_still_expands_every_volume() {
+        let reference = grow(|_| {}).await.unwrap();
+        let mut plans = 0;
+        for nth in cases(1..=reference.writes) {
+            for fault in [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply] {
+                let what = format!("{fault:?} at write {nth}");
+                let run = grow(|session| session.on_write(nth, fault))
+                    .await
+                    .unwrap_or_else(|why| panic!("{what}: {why}"));
+                differ_nowhere(&reference.end, &run.end, &what);
+                // Each object must be written as often as without faults (oracle 5).
+                assert_eq!(
+                    reference.counts, run.counts,
+                    "{what}: how often each object was written"
+                );
+                plans += 1;
+            }
+        }
+        println!(
+            "storage, oracles 1 and 5: {} writes, plans: {plans}",
+            reference.writes
+        );
+        assert_enough(plans, 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_storage_class_without_expansion_is_reported_and_does_not_block_a_rollout() {
+        let (world, _) = serving::<Clustered>(&json!({
+        "replicas": 3, "version": "0.1.0", "storage": { "size": "1Gi", "storageClassName": "fixed" },
+    }))
+    .await;
+        let before = pods(&world);
+        size(&world, "2Gi");
+        until_reason(&world, "VolumeCannotExpand").await;
+        // A rollout proceeds although the expansion is blocked.
+        change(&world, &json!({ "config": { "logLevel": "debug" } }));
+        until(&world, "rolled", |_| {
+            pods(&world).iter().all(|uid| !before.contains(uid)) && pods(&world).len() == 3
+        })
+        .await;
+        assert_reason(&status(&world), "VolumeCannotExpand");
+        size(&world, "1Gi");
+        as_wanted(&world).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_whose_claim_was_deleted_is_not_stopped() {
+        let (world, _) = serving::<Fleet>(
+            &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
+        )
+        .await;
+        let before = pods(&world);
+        world.delete(CLAIMS, "data-rivven-x-0");
+        until_reason(&world, "VolumeClaimDeleted").await;
+        world.settle().await.unwrap();
+        let away = |world: &World<Fleet>| {
+            let budget = world.get("poddisruptionbudgets.policy", "rivven-x-pdb");
+            budget["spec"]["maxUnavailable"].clone()
+        };
+        assert_eq!(away(&world), 0, "a drain would stop the broker too");
+        changed(
+            &world,
+            json!({ "config": { "logLevel": "debug" }, "storage": { "size": "2Gi" } }),
+        )
+        .await;
+        tokio::time::sleep(Duration::from_mins(30)).await;
+        world.settle().await.unwrap();
+        assert_eq!(pods(&world), before);
+        assert_in_phase(&status(&world), "Degraded");
+
+        // To start with an empty volume, the user deletes the pod and confirms the loss.
+        world.delete("pods", "rivven-x-0");
+        until_reason(&world, "RecordsGone").await;
+        world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+        grown(&world, "2Gi").await;
+        assert_eq!(away(&world), 1);
+    }
 }

@@ -27,33 +27,6 @@ fn status(world: &World<Fleet>, resource: &str, namespace: &str, name: &str) -> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_broker_with_many_topics_does_not_delay_another_team() {
-    let world = begun();
-    let x = released();
-    world.apply(x.clone());
-    world.apply_and_settle(of_team(x)).await;
-    world.fleet.slow_down(TEAM, Duration::from_secs(4));
-    let spec = json!({ "clusterRef": { "name": "x" } });
-    for nth in 0..200 {
-        world.apply(of_team(topic(&format!("slow-{nth}"), &spec)));
-    }
-    // Gives the operator time to notice that the broker is slow.
-    tokio::time::sleep(Duration::from_secs(20)).await;
-    for nth in 0..10 {
-        let name = format!("quick-{nth}");
-        world.apply(topic(&name, &spec));
-        let began = tokio::time::Instant::now();
-        while status(&world, TOPICS, "default", &name)["phase"] != "Ready" {
-            assert!(
-                began.elapsed() < Duration::from_secs(10),
-                "{name} waits for topics of another team"
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn foreign_objects_with_the_operator_label_are_left_unchanged() {
     let world = begun();
     let labels =
@@ -187,4 +160,36 @@ async fn a_terminating_cluster_does_not_list_topics_of_disallowed_namespaces() {
     let words = reported["message"].as_str().unwrap();
     assert!(words.contains("own-09, 5 more"), "{words}");
     assert!(!words.contains("theirs"), "{words}");
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_broker_with_many_topics_does_not_delay_another_team() {
+        let world = begun();
+        let x = released();
+        world.apply(x.clone());
+        world.apply_and_settle(of_team(x)).await;
+        world.fleet.slow_down(TEAM, Duration::from_secs(4));
+        let spec = json!({ "clusterRef": { "name": "x" } });
+        for nth in 0..200 {
+            world.apply(of_team(topic(&format!("slow-{nth}"), &spec)));
+        }
+        // Gives the operator time to notice that the broker is slow.
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        for nth in 0..10 {
+            let name = format!("quick-{nth}");
+            world.apply(topic(&name, &spec));
+            let began = tokio::time::Instant::now();
+            while status(&world, TOPICS, "default", &name)["phase"] != "Ready" {
+                assert!(
+                    began.elapsed() < Duration::from_secs(10),
+                    "{name} waits for topics of another team"
+                );
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
 }

@@ -98,117 +98,6 @@ async fn assert_idle(world: &mut World) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lagging_sink_causes_a_warning_and_lost_records_are_reported_until_confirmed() {
-    let mut world = with_sink().await;
-    world.fleet.publish("orders", 0, 25, None);
-    world.fleet.commit("g", "orders", 0, 5);
-    pass(&world, 20).await;
-    assert_eq!(behind(&world), "");
-    pass(&world, 15).await;
-    assert_has(
-        &behind(&world),
-        "sink s has not delivered records of topic orders that expire from",
-    );
-    assert_eq!(
-        (lost(&world), world.warnings("SinkBehindRetention")),
-        (String::new(), 1)
-    );
-    assert_idle(&mut world).await;
-
-    pass(&world, 30).await;
-    assert_eq!((records(&world), behind(&world)), (0, String::new()));
-    assert_has(
-        &lost(&world),
-        "deleted 20 records of topic orders that sink s had not delivered",
-    );
-    // After a restart, five deleted records are visible again, and the operator deletes them again.
-    world.sim.restart_containers("default", "rivven-x-0");
-    world.fleet.publish("orders", 0, 3, None);
-    pass(&world, 0).await;
-    pass(&world, 70).await;
-    assert_has(&lost(&world), "deleted 23 records");
-
-    // The sink recovers, and the user replaces the object.
-    world.fleet.commit("g", "orders", 0, 28);
-    replace(
-        &world,
-        &connect(&json!({ "sinks": [sink("s", "g", "orders")] })),
-    )
-    .await;
-    pass(&world, 0).await;
-    assert_idle(&mut world).await;
-    assert_has(&lost(&world), "deleted 23 records");
-    let status = world.status(CONNECTS, "p");
-    assert_phase(&status, "Ready", "UndeliveredRecordsDeleted");
-    let metrics = world.scrape();
-    assert_has(&metrics, r#"type="RecordsDelivered",status="False""#);
-
-    world.annotate(CONNECTS, "p", UNDELIVERED, None);
-    pass(&world, 70).await;
-    assert_eq!(lost(&world), "");
-    assert_eq!(world.status(CONNECTS, "p")["reason"], "AsWanted");
-}
-
-#[tokio::test(start_paused = true)]
-async fn records_lost_by_a_stopped_sink_are_counted_once_despite_a_failed_write_or_crash() {
-    for (fault, refusal) in [(CallFault::CutBefore, 409), (CallFault::CutAfter, 403)] {
-        let mut world = with_sink().await;
-        let mut disabled = sink("s", "g", "ord*");
-        disabled["enabled"] = json!(fault == CallFault::CutBefore);
-        world.apply(connect(&json!({ "replicas": 0, "sinks": [disabled] })));
-        world.fleet.publish("orders", 0, 25, None);
-        world.stop();
-        let annotation = Matcher {
-            verb: Some(Verb::Patch),
-            subresource: Some(String::new()),
-            ..Matcher::plural("rivvenconnects")
-        };
-        let session = world.start(|session| session.on(annotation, 1, Fault::Answer(refusal)));
-        let next = world.fleet.writes().len() as u64 + 1;
-        world.fleet.on_call(&session, next, fault);
-        pass(&world, 70).await;
-        pass(&world, 0).await;
-        assert_has(
-            &world.fleet.writes()[usize::try_from(next).unwrap() - 1],
-            "empty orders",
-        );
-        assert_eq!(records(&world), 0);
-        assert_has(&lost(&world), "deleted 25 records");
-        assert_has(
-            &world.log().writes().lines().join("\n"),
-            &format!("default/p {refusal}"),
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn records_skipped_by_starting_at_latest_and_rebuild_gaps_do_not_count_as_lost() {
-    let world = start(World::new(1)).await;
-    world.fleet.publish("orders", 0, 25, None);
-    pass(&world, 40).await;
-    let mut never_started = sink("t", "h", "orders");
-    never_started["enabled"] = json!(false);
-    world.apply(connect(
-        &json!({ "sinks": [sink("s", "g", "orders"), never_started] }),
-    ));
-    pass(&world, 0).await;
-    world.fleet.skip("orders", 0, GAP);
-    world.fleet.publish("orders", 0, 3, None);
-    pass(&world, 0).await;
-    assert_eq!(behind(&world), "");
-    pass(&world, 22).await;
-    assert_eq!(
-        (records(&world), lost(&world), behind(&world)),
-        (3, String::new(), String::new())
-    );
-    pass(&world, 45).await;
-    assert_has(
-        &lost(&world),
-        "deleted 3 records of topic orders that sink s had not delivered. ",
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_lagging_sink_causes_a_warning_even_while_the_cluster_is_paused() {
     let world = with_sink().await;
     world.fleet.publish("orders", 0, 25, None);
@@ -246,33 +135,6 @@ async fn with_failing_backup(world: World) -> World {
         "WaitingForBackup expired records of topic orders are kept until the continuous backup b",
     );
     world
-}
-
-#[tokio::test(start_paused = true)]
-async fn retention_waits_for_a_continuous_backup_until_it_has_caught_up() {
-    let mut world = with_failing_backup(World::new(1)).await;
-    assert_has(&held(&world), "its usage is not known");
-    assert_idle(&mut world).await;
-    assert_eq!(records(&world), 15);
-
-    // An idle continuous backup reports an old `recoverableUntil`, but it is not behind.
-    let until = &world.status(BACKUPS, "b")["recoverableUntil"];
-    world.fleet.report(
-        "follower",
-        json!({ "recoverableUntil": until, "behindSeconds": 1 }),
-    );
-    pass(&world, 0).await;
-    assert_eq!((records(&world), held(&world)), (0, String::new()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn retention_does_not_wait_for_a_suspended_backup() {
-    let world = with_failing_backup(World::new(1)).await;
-    world.edit(BACKUPS, "b", |backup| {
-        backup["spec"]["suspend"] = json!(true);
-    });
-    pass(&world, 0).await;
-    assert_eq!((records(&world), held(&world)), (0, String::new()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -343,4 +205,147 @@ async fn sinks_that_share_a_group_and_a_topic_are_reported_and_keep_running() {
     )
     .await;
     assert_eq!(["p", "q"].map(shared), ["", ""]);
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lagging_sink_causes_a_warning_and_lost_records_are_reported_until_confirmed() {
+        let mut world = with_sink().await;
+        world.fleet.publish("orders", 0, 25, None);
+        world.fleet.commit("g", "orders", 0, 5);
+        pass(&world, 20).await;
+        assert_eq!(behind(&world), "");
+        pass(&world, 15).await;
+        assert_has(
+            &behind(&world),
+            "sink s has not delivered records of topic orders that expire from",
+        );
+        assert_eq!(
+            (lost(&world), world.warnings("SinkBehindRetention")),
+            (String::new(), 1)
+        );
+        assert_idle(&mut world).await;
+
+        pass(&world, 30).await;
+        assert_eq!((records(&world), behind(&world)), (0, String::new()));
+        assert_has(
+            &lost(&world),
+            "deleted 20 records of topic orders that sink s had not delivered",
+        );
+        // After a restart, five deleted records are visible again, and the operator deletes them again.
+        world.sim.restart_containers("default", "rivven-x-0");
+        world.fleet.publish("orders", 0, 3, None);
+        pass(&world, 0).await;
+        pass(&world, 70).await;
+        assert_has(&lost(&world), "deleted 23 records");
+
+        // The sink recovers, and the user replaces the object.
+        world.fleet.commit("g", "orders", 0, 28);
+        replace(
+            &world,
+            &connect(&json!({ "sinks": [sink("s", "g", "orders")] })),
+        )
+        .await;
+        pass(&world, 0).await;
+        assert_idle(&mut world).await;
+        assert_has(&lost(&world), "deleted 23 records");
+        let status = world.status(CONNECTS, "p");
+        assert_phase(&status, "Ready", "UndeliveredRecordsDeleted");
+        let metrics = world.scrape();
+        assert_has(&metrics, r#"type="RecordsDelivered",status="False""#);
+
+        world.annotate(CONNECTS, "p", UNDELIVERED, None);
+        pass(&world, 70).await;
+        assert_eq!(lost(&world), "");
+        assert_eq!(world.status(CONNECTS, "p")["reason"], "AsWanted");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_lost_by_a_stopped_sink_are_counted_once_despite_a_failed_write_or_crash() {
+        for (fault, refusal) in [(CallFault::CutBefore, 409), (CallFault::CutAfter, 403)] {
+            let mut world = with_sink().await;
+            let mut disabled = sink("s", "g", "ord*");
+            disabled["enabled"] = json!(fault == CallFault::CutBefore);
+            world.apply(connect(&json!({ "replicas": 0, "sinks": [disabled] })));
+            world.fleet.publish("orders", 0, 25, None);
+            world.stop();
+            let annotation = Matcher {
+                verb: Some(Verb::Patch),
+                subresource: Some(String::new()),
+                ..Matcher::plural("rivvenconnects")
+            };
+            let session = world.start(|session| session.on(annotation, 1, Fault::Answer(refusal)));
+            let next = world.fleet.writes().len() as u64 + 1;
+            world.fleet.on_call(&session, next, fault);
+            pass(&world, 70).await;
+            pass(&world, 0).await;
+            assert_has(
+                &world.fleet.writes()[usize::try_from(next).unwrap() - 1],
+                "empty orders",
+            );
+            assert_eq!(records(&world), 0);
+            assert_has(&lost(&world), "deleted 25 records");
+            assert_has(
+                &world.log().writes().lines().join("\n"),
+                &format!("default/p {refusal}"),
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_skipped_by_starting_at_latest_and_rebuild_gaps_do_not_count_as_lost() {
+        let world = start(World::new(1)).await;
+        world.fleet.publish("orders", 0, 25, None);
+        pass(&world, 40).await;
+        let mut never_started = sink("t", "h", "orders");
+        never_started["enabled"] = json!(false);
+        world.apply(connect(
+            &json!({ "sinks": [sink("s", "g", "orders"), never_started] }),
+        ));
+        pass(&world, 0).await;
+        world.fleet.skip("orders", 0, GAP);
+        world.fleet.publish("orders", 0, 3, None);
+        pass(&world, 0).await;
+        assert_eq!(behind(&world), "");
+        pass(&world, 22).await;
+        assert_eq!(
+            (records(&world), lost(&world), behind(&world)),
+            (3, String::new(), String::new())
+        );
+        pass(&world, 45).await;
+        assert_has(
+            &lost(&world),
+            "deleted 3 records of topic orders that sink s had not delivered. ",
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retention_waits_for_a_continuous_backup_until_it_has_caught_up() {
+        let mut world = with_failing_backup(World::new(1)).await;
+        assert_has(&held(&world), "its usage is not known");
+        assert_idle(&mut world).await;
+        assert_eq!(records(&world), 15);
+
+        // An idle continuous backup reports an old `recoverableUntil`, but it is not behind.
+        let until = &world.status(BACKUPS, "b")["recoverableUntil"];
+        world.fleet.report(
+            "follower",
+            json!({ "recoverableUntil": until, "behindSeconds": 1 }),
+        );
+        pass(&world, 0).await;
+        assert_eq!((records(&world), held(&world)), (0, String::new()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retention_does_not_wait_for_a_suspended_backup() {
+        let world = with_failing_backup(World::new(1)).await;
+        world.edit(BACKUPS, "b", |backup| {
+            backup["spec"]["suspend"] = json!(true);
+        });
+        pass(&world, 0).await;
+        assert_eq!((records(&world), held(&world)), (0, String::new()));
+    }
 }

@@ -51,63 +51,6 @@ fn writes<B: Served>(world: &World<B>) -> usize {
         .len()
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_filling_disk_is_reported_and_small_fluctuations_cause_no_writes() {
-    let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": { "size": "10Gi" } });
-    let (world, kubelet, _) = serving::<Clustered>(&spec).await;
-    until(&world, "figures", |status| {
-        used(status)
-            .iter()
-            .all(|used| *used == "5%" || *used == "10%")
-    })
-    .await;
-    assert_eq!(
-        filling(&status(&world))["status"],
-        "False",
-        "{:#}",
-        status(&world)
-    );
-
-    // Usage fluctuates within one reporting step, and around the boundary between two steps.
-    kubelet.fill("data-rivven-x-1", 6 * GIB);
-    until(&world, "60 %", |status| used(status)[1] == "60%").await;
-    let (writes, asked) = (writes(&world), kubelet.asked());
-    for minute in 0..8 {
-        kubelet.fill("data-rivven-x-1", 575 * GIB / 100 + (minute % 4) * GIB / 15);
-        tokio::time::sleep(Duration::from_mins(1)).await;
-    }
-    assert_eq!(self::writes(&world), writes, "{:#}", status(&world));
-    let asked = kubelet.asked() - asked;
-    assert!(
-        (4..=9).contains(&asked),
-        "one question a minute for the node of three brokers: {asked}"
-    );
-
-    kubelet.fill("data-rivven-x-1", 9 * GIB);
-    until_filling(&world, "status", "True").await;
-    let now = status(&world);
-    assert_eq!(
-        (&filling(&now)["reason"], used(&now)[1]),
-        (&json!("VolumesFilling"), &json!("90%"))
-    );
-    assert_message(&filling(&now), "data-rivven-x-1 is 90 % full");
-    assert_eq!(now["phase"], "Ready", "it serves");
-    let metrics = world.scrape();
-    let line =
-        r#"rivven_broker_volume_used_bytes{namespace="default",name="x",broker="1"} 9663676416"#;
-    assert!(metrics.contains(line), "{metrics}");
-
-    // Unknown usage is reported as unknown, not as zero or as False.
-    kubelet.refuse(true);
-    until_filling(&world, "status", "Unknown").await;
-    let now = status(&world);
-    assert!(used(&now).iter().all(|used| used.is_null()), "{now:#}");
-    assert_message(&filling(&now), "403");
-    assert!(!world.scrape().contains("rivven_broker_volume"));
-    kubelet.refuse(false);
-    until_filling(&world, "status", "True").await;
-}
-
 /// The TLS library's error message contains the current time.
 #[tokio::test(start_paused = true)]
 async fn a_kubelet_failure_is_reported_with_a_stable_message() {
@@ -153,94 +96,6 @@ fn sizes<B: Served>(world: &World<B>) -> Vec<Value> {
         .iter()
         .map(|claim| claim["status"]["capacity"]["storage"].clone())
         .collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn volumes_auto_expand_without_a_restart_or_a_spec_change() {
-    let storage = json!({ "size": "40Gi", "autoExpand": { "atPercent": 80, "max": "60Gi" } });
-    let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": storage });
-    let (mut world, kubelet, _) = serving::<Clustered>(&spec).await;
-    let before = pods(&world);
-    let asked_for = world.get(CLUSTERS, "x")["spec"].clone();
-    kubelet.fill("data-rivven-x-1", 36 * GIB);
-    grown(&world, "50Gi").await;
-    // A new operator process does not remember the expansion, and first reads usage from before it.
-    world.restart();
-    world.settle().await.unwrap();
-    tokio::time::sleep(Duration::from_mins(4)).await;
-    world.settle().await.unwrap();
-    assert_eq!(
-        sizes(&world),
-        ["50Gi", "50Gi", "50Gi"],
-        "once for the same records"
-    );
-    let set = world.get(SETS, "rivven-x");
-    let template = set.pointer("/spec/volumeClaimTemplates/0/spec/resources/requests/storage");
-    assert_eq!(
-        template,
-        Some(&json!("50Gi")),
-        "a broker that joins gets a volume like the others"
-    );
-
-    kubelet.fill("data-rivven-x-1", 100 * GIB);
-    until_filling(&world, "reason", "VolumesAtMaximum").await;
-    until(&world, "Ready", |status| status["phase"] == "Ready").await;
-    assert_eq!(sizes(&world), ["60Gi", "60Gi", "60Gi"]);
-    assert_eq!(pods(&world), before, "no broker is restarted");
-    let spec = world.get(CLUSTERS, "x")["spec"].clone();
-    assert_eq!(spec, asked_for, "it is its user's");
-    let writes = writes(&world);
-    tokio::time::sleep(Duration::from_mins(4)).await;
-    assert_eq!(self::writes(&world), writes, "nothing is left to do");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_released_broker_is_stopped_for_auto_expansion_only_if_the_storage_can_expand() {
-    let spec = |class: &str| {
-        let storage =
-            json!({ "size": "1Gi", "storageClassName": class, "autoExpand": { "max": "99Gi" } });
-        json!({ "replicas": 1, "version": "0.0.22", "storage": storage })
-    };
-    let (world, kubelet, _) = serving::<Fleet>(&spec("")).await;
-    world.sim.volumes(VolumeBehaviour::Offline);
-    let before = pods(&world);
-    kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
-    grown(&world, "11Gi").await;
-    assert_ne!(pods(&world), before);
-    assert_eq!(pods(&world).len(), 1);
-
-    // Storage may reject a second expansion within six hours, so stopping the broker would be useless.
-    let before = pods(&world);
-    kubelet.fill("data-rivven-x-0", 10 * GIB);
-    until_filling(&world, "status", "True").await;
-    world.sim.advance(Duration::from_hours(5));
-    tokio::time::sleep(Duration::from_mins(5)).await;
-    assert_eq!((sizes(&world), pods(&world)), (vec![json!("11Gi")], before));
-    world.sim.advance(Duration::from_hours(2));
-    grown(&world, "21Gi").await;
-
-    let (mut world, kubelet, _) = serving::<Fleet>(&spec("fixed")).await;
-    let before = pods(&world);
-    kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
-    until_reason(&world, "VolumeCannotExpand").await;
-    // The next operator process, which has not seen the rejection, does not stop the broker either.
-    world.restart();
-    world.settle().await.unwrap();
-    tokio::time::sleep(Duration::from_mins(10)).await;
-    assert_eq!(
-        (&status(&world)["reason"], pods(&world)),
-        (&json!("VolumeCannotExpand"), before)
-    );
-    let storage = json!({ "storage": { "autoExpand": null } });
-    crate::support::change(&world, &storage);
-    as_wanted(&world).await;
-    // A leftover target size would take effect when a user enables expansion again.
-    let claim = world.get(CLAIMS, "data-rivven-x-0");
-    assert_eq!(
-        claim["metadata"]["annotations"]["rivven.io/grows-to-bytes"],
-        Value::Null,
-        "{claim:#}"
-    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -326,5 +181,153 @@ async fn topics_do_not_wait_for_a_blocked_auto_expansion() {
         world.apply_and_settle(topic_of_x("a", &json!({}))).await;
         let made = world.get(TOPICS, "a");
         assert_eq!(made["status"]["phase"], "Ready", "{why}: {made:#}");
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_filling_disk_is_reported_and_small_fluctuations_cause_no_writes() {
+        let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": { "size": "10Gi" } });
+        let (world, kubelet, _) = serving::<Clustered>(&spec).await;
+        until(&world, "figures", |status| {
+            used(status)
+                .iter()
+                .all(|used| *used == "5%" || *used == "10%")
+        })
+        .await;
+        assert_eq!(
+            filling(&status(&world))["status"],
+            "False",
+            "{:#}",
+            status(&world)
+        );
+
+        // Usage fluctuates within one reporting step, and around the boundary between two steps.
+        kubelet.fill("data-rivven-x-1", 6 * GIB);
+        until(&world, "60 %", |status| used(status)[1] == "60%").await;
+        let (writes, asked) = (writes(&world), kubelet.asked());
+        for minute in 0..8 {
+            kubelet.fill("data-rivven-x-1", 575 * GIB / 100 + (minute % 4) * GIB / 15);
+            tokio::time::sleep(Duration::from_mins(1)).await;
+        }
+        assert_eq!(self::writes(&world), writes, "{:#}", status(&world));
+        let asked = kubelet.asked() - asked;
+        assert!(
+            (4..=9).contains(&asked),
+            "one question a minute for the node of three brokers: {asked}"
+        );
+
+        kubelet.fill("data-rivven-x-1", 9 * GIB);
+        until_filling(&world, "status", "True").await;
+        let now = status(&world);
+        assert_eq!(
+            (&filling(&now)["reason"], used(&now)[1]),
+            (&json!("VolumesFilling"), &json!("90%"))
+        );
+        assert_message(&filling(&now), "data-rivven-x-1 is 90 % full");
+        assert_eq!(now["phase"], "Ready", "it serves");
+        let metrics = world.scrape();
+        let line = r#"rivven_broker_volume_used_bytes{namespace="default",name="x",broker="1"} 9663676416"#;
+        assert!(metrics.contains(line), "{metrics}");
+
+        // Unknown usage is reported as unknown, not as zero or as False.
+        kubelet.refuse(true);
+        until_filling(&world, "status", "Unknown").await;
+        let now = status(&world);
+        assert!(used(&now).iter().all(|used| used.is_null()), "{now:#}");
+        assert_message(&filling(&now), "403");
+        assert!(!world.scrape().contains("rivven_broker_volume"));
+        kubelet.refuse(false);
+        until_filling(&world, "status", "True").await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn volumes_auto_expand_without_a_restart_or_a_spec_change() {
+        let storage = json!({ "size": "40Gi", "autoExpand": { "atPercent": 80, "max": "60Gi" } });
+        let spec = json!({ "replicas": 3, "version": "0.1.0", "storage": storage });
+        let (mut world, kubelet, _) = serving::<Clustered>(&spec).await;
+        let before = pods(&world);
+        let asked_for = world.get(CLUSTERS, "x")["spec"].clone();
+        kubelet.fill("data-rivven-x-1", 36 * GIB);
+        grown(&world, "50Gi").await;
+        // A new operator process does not remember the expansion, and first reads usage from before it.
+        world.restart();
+        world.settle().await.unwrap();
+        tokio::time::sleep(Duration::from_mins(4)).await;
+        world.settle().await.unwrap();
+        assert_eq!(
+            sizes(&world),
+            ["50Gi", "50Gi", "50Gi"],
+            "once for the same records"
+        );
+        let set = world.get(SETS, "rivven-x");
+        let template = set.pointer("/spec/volumeClaimTemplates/0/spec/resources/requests/storage");
+        assert_eq!(
+            template,
+            Some(&json!("50Gi")),
+            "a broker that joins gets a volume like the others"
+        );
+
+        kubelet.fill("data-rivven-x-1", 100 * GIB);
+        until_filling(&world, "reason", "VolumesAtMaximum").await;
+        until(&world, "Ready", |status| status["phase"] == "Ready").await;
+        assert_eq!(sizes(&world), ["60Gi", "60Gi", "60Gi"]);
+        assert_eq!(pods(&world), before, "no broker is restarted");
+        let spec = world.get(CLUSTERS, "x")["spec"].clone();
+        assert_eq!(spec, asked_for, "it is its user's");
+        let writes = writes(&world);
+        tokio::time::sleep(Duration::from_mins(4)).await;
+        assert_eq!(self::writes(&world), writes, "nothing is left to do");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_released_broker_is_stopped_for_auto_expansion_only_if_the_storage_can_expand() {
+        let spec = |class: &str| {
+            let storage = json!({ "size": "1Gi", "storageClassName": class, "autoExpand": { "max": "99Gi" } });
+            json!({ "replicas": 1, "version": "0.0.22", "storage": storage })
+        };
+        let (world, kubelet, _) = serving::<Fleet>(&spec("")).await;
+        world.sim.volumes(VolumeBehaviour::Offline);
+        let before = pods(&world);
+        kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
+        grown(&world, "11Gi").await;
+        assert_ne!(pods(&world), before);
+        assert_eq!(pods(&world).len(), 1);
+
+        // Storage may reject a second expansion within six hours, so stopping the broker would be useless.
+        let before = pods(&world);
+        kubelet.fill("data-rivven-x-0", 10 * GIB);
+        until_filling(&world, "status", "True").await;
+        world.sim.advance(Duration::from_hours(5));
+        tokio::time::sleep(Duration::from_mins(5)).await;
+        assert_eq!((sizes(&world), pods(&world)), (vec![json!("11Gi")], before));
+        world.sim.advance(Duration::from_hours(2));
+        grown(&world, "21Gi").await;
+
+        let (mut world, kubelet, _) = serving::<Fleet>(&spec("fixed")).await;
+        let before = pods(&world);
+        kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
+        until_reason(&world, "VolumeCannotExpand").await;
+        // The next operator process, which has not seen the rejection, does not stop the broker either.
+        world.restart();
+        world.settle().await.unwrap();
+        tokio::time::sleep(Duration::from_mins(10)).await;
+        assert_eq!(
+            (&status(&world)["reason"], pods(&world)),
+            (&json!("VolumeCannotExpand"), before)
+        );
+        let storage = json!({ "storage": { "autoExpand": null } });
+        crate::support::change(&world, &storage);
+        as_wanted(&world).await;
+        // A leftover target size would take effect when a user enables expansion again.
+        let claim = world.get(CLAIMS, "data-rivven-x-0");
+        assert_eq!(
+            claim["metadata"]["annotations"]["rivven.io/grows-to-bytes"],
+            Value::Null,
+            "{claim:#}"
+        );
     }
 }

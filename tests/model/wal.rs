@@ -45,48 +45,6 @@ async fn an_operator_upgrade_keeps_the_wal_trimmer_until_the_broker_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_serves_while_the_wal_trimmer_image_cannot_be_pulled() {
-    let world = new_cluster(Behaviour::SidecarPullFails);
-    world.apply(topic_of_x("orders", &json!({})));
-    reports(&world, "WalNotTrimmed").await;
-    let before = pods(&world);
-    world.pass(700).await;
-    assert_eq!(world.phase(CLUSTERS, "x"), "Ready");
-    assert_eq!(world.phase(TOPICS, "orders"), "Ready");
-    let service = world.get("services", "rivven-x");
-    assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
-    let risk = condition(&status(&world), "WalTrimmed").to_string();
-    assert!(
-        risk.contains("ImagePullBackOff") && risk.contains("out of memory"),
-        "{risk}"
-    );
-
-    with_trimmer(&world, Behaviour::Ok);
-    reports(&world, "AsWanted").await;
-    assert_eq!(pods(&world), before);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_broker_starts_without_the_wal_trimmer_if_admission_rejects_the_trimmer() {
-    let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
-    let old = upgraded::<Fleet>(ALONE).await;
-    with_trimmer(&old, refused());
-    old.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
-    for world in [old, new_cluster(refused())] {
-        reports(&world, "WalNotTrimmed").await;
-        assert_eq!(trimmer_image(&world), None);
-        let (before, requests) = (pods(&world), world.log().writes().0.len());
-        world.pass(400).await;
-        assert_eq!(world.log().writes().0.len(), requests);
-
-        with_trimmer(&world, Behaviour::Ok);
-        world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
-        restarted(&world, &before).await;
-        assert!(trimmer_image(&world).is_some());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_broker_without_wal_trimmer_is_advised_to_restart_and_gets_one_if_it_crashes() {
     for is_spec_refused in [false, true] {
         let world = upgraded::<Fleet>(ALONE).await;
@@ -104,5 +62,52 @@ async fn a_broker_without_wal_trimmer_is_advised_to_restart_and_gets_one_if_it_c
         world.pass(60).await;
         assert_eq!(world.phase(CLUSTERS, "x"), "Ready", "{}", message(&world));
         assert!(pods(&world) != before && trimmer_image(&world).is_some());
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_serves_while_the_wal_trimmer_image_cannot_be_pulled() {
+        let world = new_cluster(Behaviour::SidecarPullFails);
+        world.apply(topic_of_x("orders", &json!({})));
+        reports(&world, "WalNotTrimmed").await;
+        let before = pods(&world);
+        world.pass(700).await;
+        assert_eq!(world.phase(CLUSTERS, "x"), "Ready");
+        assert_eq!(world.phase(TOPICS, "orders"), "Ready");
+        let service = world.get("services", "rivven-x");
+        assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
+        let risk = condition(&status(&world), "WalTrimmed").to_string();
+        assert!(
+            risk.contains("ImagePullBackOff") && risk.contains("out of memory"),
+            "{risk}"
+        );
+
+        with_trimmer(&world, Behaviour::Ok);
+        reports(&world, "AsWanted").await;
+        assert_eq!(pods(&world), before);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_starts_without_the_wal_trimmer_if_admission_rejects_the_trimmer() {
+        let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
+        let old = upgraded::<Fleet>(ALONE).await;
+        with_trimmer(&old, refused());
+        old.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+        for world in [old, new_cluster(refused())] {
+            reports(&world, "WalNotTrimmed").await;
+            assert_eq!(trimmer_image(&world), None);
+            let (before, requests) = (pods(&world), world.log().writes().0.len());
+            world.pass(400).await;
+            assert_eq!(world.log().writes().0.len(), requests);
+
+            with_trimmer(&world, Behaviour::Ok);
+            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
+            restarted(&world, &before).await;
+            assert!(trimmer_image(&world).is_some());
+        }
     }
 }

@@ -6,45 +6,6 @@ use crate::support::connects::CONNECTS;
 use crate::support::{BACKUPS, EACH, backup, changed, condition, connect, one_of_each, status};
 
 #[tokio::test(start_paused = true)]
-async fn disallowed_inherited_annotations_are_reported_on_every_resource_kind() {
-    let mut world = one_of_each().await;
-    let inherits = |resource: &str| {
-        let crd = rivven_operator::api::crds()
-            .into_iter()
-            .find(|crd| crd.metadata.name.as_deref() == Some(resource));
-        json!(crd).to_string().contains(r#""inheritedMetadata":"#)
-    };
-    let kinds: Vec<_> = EACH
-        .into_iter()
-        .filter(|(resource, _)| inherits(resource))
-        .collect();
-    assert_eq!(kinds.len(), 4);
-    for (resource, name) in &kinds {
-        world.edit(resource, name, |object| {
-            object["spec"]["inheritedMetadata"] =
-                json!({ "annotations": { "cloud/role": "admin" } });
-        });
-    }
-    world.settle().await.unwrap();
-    world.stop();
-    world.allowed.annotations.clear();
-    world.start(|_| {});
-    world.settle().await.unwrap();
-    for (resource, name) in kinds {
-        // The cluster keeps running with the spec in its StatefulSet's annotation.
-        let kind = if resource == CONNECTS {
-            "SpecAccepted"
-        } else {
-            "SpecAllowed"
-        };
-        let reported = condition(&world.status(resource, name), kind);
-        assert_eq!(reported["reason"], "NotAllowedByInstallation", "{resource}");
-        assert!(reported["message"].to_string().contains("cloud/role"));
-    }
-    assert_eq!(world.phase(BACKUPS, "b"), "Ready");
-}
-
-#[tokio::test(start_paused = true)]
 async fn credentials_in_a_spec_are_reported_without_their_values() {
     let world = one_of_each().await;
     let config = json!({ "db": { "Password": "hunter2" }, "urls": ["amqp://a:hunter2@mq"], "token_file": "/t" });
@@ -131,4 +92,48 @@ async fn sinks_that_lose_records_on_the_released_worker_cause_a_warning() {
     ));
     world.settle().await.unwrap();
     assert!(reported().is_null());
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn disallowed_inherited_annotations_are_reported_on_every_resource_kind() {
+        let mut world = one_of_each().await;
+        let inherits = |resource: &str| {
+            let crd = rivven_operator::api::crds()
+                .into_iter()
+                .find(|crd| crd.metadata.name.as_deref() == Some(resource));
+            json!(crd).to_string().contains(r#""inheritedMetadata":"#)
+        };
+        let kinds: Vec<_> = EACH
+            .into_iter()
+            .filter(|(resource, _)| inherits(resource))
+            .collect();
+        assert_eq!(kinds.len(), 4);
+        for (resource, name) in &kinds {
+            world.edit(resource, name, |object| {
+                object["spec"]["inheritedMetadata"] =
+                    json!({ "annotations": { "cloud/role": "admin" } });
+            });
+        }
+        world.settle().await.unwrap();
+        world.stop();
+        world.allowed.annotations.clear();
+        world.start(|_| {});
+        world.settle().await.unwrap();
+        for (resource, name) in kinds {
+            // The cluster keeps running with the spec in its StatefulSet's annotation.
+            let kind = if resource == CONNECTS {
+                "SpecAccepted"
+            } else {
+                "SpecAllowed"
+            };
+            let reported = condition(&world.status(resource, name), kind);
+            assert_eq!(reported["reason"], "NotAllowedByInstallation", "{resource}");
+            assert!(reported["message"].to_string().contains("cloud/role"));
+        }
+        assert_eq!(world.phase(BACKUPS, "b"), "Ready");
+    }
 }

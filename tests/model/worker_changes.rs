@@ -68,33 +68,6 @@ async fn a_worker_keeps_running_if_its_new_pod_cannot_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_misses_its_start_deadline_is_rolled_back_to_working_settings() {
-    for behaviour in [
-        Behaviour::Unschedulable("anti-affinity".to_owned()),
-        Behaviour::Forbidden("only for the controller".to_owned()),
-    ] {
-        let mut world = with_worker().await;
-        world.behave(move |pod| {
-            let is_real = is_worker(pod) && pod["metadata"]["name"] != "rivven-connect-p-dry-run";
-            (is_real && pod["spec"]["nodeSelector"].is_object()).then(|| behaviour.clone())
-        });
-        change(&world, &json!({ "nodeSelector": { "pool": "workers" } }));
-        world.pass(200).await;
-        assert_eq!(status(&world)["phase"], "Degraded");
-        restart_operator(&mut world).await;
-        world.pass(200).await;
-        let reported = status(&world);
-        assert_phase(&reported, "Ready", "RolloutHalted");
-        assert_eq!(condition(&reported, "Stalled")["status"], "True");
-
-        world.behave(|pod| is_worker(pod).then_some(Behaviour::Ok));
-        world.annotate(CONNECTS, "p", "rivven.io/restarted-at", Some("now"));
-        world.pass(60).await;
-        assert_eq!(status(&world)["reason"], "AsWanted");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn worker_settings_that_have_started_once_are_never_rolled_back() {
     let world = with_worker().await;
     change(&world, &json!({ "image": "localhost/next" }));
@@ -143,4 +116,37 @@ async fn a_network_policy_admits_the_operator_and_prometheus_and_restarts_nothin
     world.settle().await.unwrap();
     assert!(policy().unwrap()["spec"]["podSelector"]["matchExpressions"].is_array());
     assert_eq!(workers(&world), before);
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_that_misses_its_start_deadline_is_rolled_back_to_working_settings() {
+        for behaviour in [
+            Behaviour::Unschedulable("anti-affinity".to_owned()),
+            Behaviour::Forbidden("only for the controller".to_owned()),
+        ] {
+            let mut world = with_worker().await;
+            world.behave(move |pod| {
+                let is_real =
+                    is_worker(pod) && pod["metadata"]["name"] != "rivven-connect-p-dry-run";
+                (is_real && pod["spec"]["nodeSelector"].is_object()).then(|| behaviour.clone())
+            });
+            change(&world, &json!({ "nodeSelector": { "pool": "workers" } }));
+            world.pass(200).await;
+            assert_eq!(status(&world)["phase"], "Degraded");
+            restart_operator(&mut world).await;
+            world.pass(200).await;
+            let reported = status(&world);
+            assert_phase(&reported, "Ready", "RolloutHalted");
+            assert_eq!(condition(&reported, "Stalled")["status"], "True");
+
+            world.behave(|pod| is_worker(pod).then_some(Behaviour::Ok));
+            world.annotate(CONNECTS, "p", "rivven.io/restarted-at", Some("now"));
+            world.pass(60).await;
+            assert_eq!(status(&world)["reason"], "AsWanted");
+        }
+    }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Dockerfile with empty caches and without an image registry: the base image is a Debian system with this checkout's toolchain.
+# Builds the Dockerfile as the quick start does, with empty caches and without an image registry: the base image is a Debian system with this checkout's toolchain.
 # Usage: RIVVEN_CACHE=FOLDER dockerfile.sh SYSTEM IMAGE ARCHIVE
 set -euo pipefail
 system=$1 image=$2 archive=$3
@@ -18,7 +18,7 @@ cp "${CARGO_HTTP_CAINFO:-${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}}" 
 buildah config --env PATH=/usr/local/bin:/usr/bin --env CARGO_HOME=/usr/local/cargo --env CARGO_HTTP_CAINFO=/etc/cargo-ca.crt "$base"
 buildah commit --quiet --rm "$base" localhost/rust
 
-build() { buildah build --layers --isolation chroot --pull-never --build-arg BUILDER=localhost/rust "$@" .; }
+build() { buildah build --layers --isolation chroot --pull-never --build-arg BUILDER=localhost/rust --build-arg PROFILE=dev "$@" .; }
 TIMEFORMAT='The build took %0R s, with %0U s of user time and %0S s of system time.'
 time build --tag "$image"
 buildah push --quiet "$image" "oci-archive:$archive:$image"

@@ -13,7 +13,9 @@ mount -o loop,nobarrier "$work/disk" "$root"
 # Compiling under emulation would take days, so the programs are copied in.
 mkdir -p "$root"/{opt/programs,opt/checkout,root/.cache/rivven-operator}
 cp "$@" "$root/opt/programs"
-cp -a "$RIVVEN_CACHE"/{bin,broker} "$root/root/.cache/rivven-operator"
+cp -a "$RIVVEN_CACHE/bin" "$root/root/.cache/rivven-operator"
+# Only this build of the broker is static, and so runs with the C library of another system.
+cp -a "$RIVVEN_CACHE/broker-optimized" "$root/root/.cache/rivven-operator/broker"
 cp -a --parents README.md charts deploy tests/cluster tests/systems "$root/opt/checkout"
 
 # The machine has no network, so xtask installs its packages before the boot. Their services must not start on this machine.

@@ -14,6 +14,7 @@ use rivven_operator::api::quantity::bytes;
 use rivven_operator::api::{RivvenClusterSpec, RivvenConnectSpec, RivvenTopic};
 use rivven_operator::broker::{capabilities, capabilities_of};
 use rivven_operator::cluster::render;
+use rivven_test_support::seed::sample;
 use serde_json::{Value, json};
 
 /// Counts how often each outcome occurred.
@@ -43,7 +44,7 @@ fn any_cluster_spec_is_handled_or_refused() {
         ]),
         any::<bool>(),
     );
-    runner(3000)
+    runner(sample(3000))
         .run(&inputs, |(json, name, annotation, accepted_before)| {
             counts.add("generated");
             let name = name.as_str().unwrap_or_default().to_owned();
@@ -181,7 +182,7 @@ fn any_cluster_spec_is_handled_or_refused() {
 #[test]
 fn any_topic_spec_is_handled_or_refused() {
     let counts = Counts::default();
-    runner(3000)
+    runner(sample(3000))
         .run(&topic_object(), |json| {
             counts.add("generated");
             let Ok(object) = serde_json::from_value::<RivvenTopic>(json) else {
@@ -265,7 +266,7 @@ fn quantities_are_converted_to_bytes_exactly() {
     let suffix = select(vec![
         "", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei",
     ]);
-    runner(20_000)
+    runner(sample(20_000))
         .run(
             &("[0-9]{1,15}", "[0-9]{0,4}", suffix),
             |(whole, fraction, suffix)| {
@@ -305,13 +306,13 @@ fn quantities_are_converted_to_bytes_exactly() {
         )
         .unwrap();
     println!("quantities: {:?}", counts.0.borrow());
-    runner(20_000)
+    runner(sample(20_000))
         .run(&any::<String>(), |text| {
             let _ = bytes(&text);
             Ok(())
         })
         .unwrap();
-    runner(20_000)
+    runner(sample(20_000))
         .run(
             &"[+-]?[0-9.]{0,45}([eE][+-]?[0-9]{1,12}|[a-zA-Z]{0,3})",
             |text| {

@@ -16,6 +16,7 @@ use rivven_operator::connect::render::translate;
 use rivven_operator::connect::render::translate::{
     RELEASED_IMAGE, SecretData, Translated, variable,
 };
+use rivven_test_support::seed::sample;
 use serde_json::{Value, json};
 
 /// The worker's substitution before it parses its file: `${NAME}` and `${NAME:-default}` are replaced
@@ -99,7 +100,7 @@ fn any_spec_value_reaches_the_worker_unchanged() {
         ("HOME".to_owned(), "/root".to_owned()),
         ("X".to_owned(), "\"".to_owned()),
     ]);
-    runner(4000)
+    runner(sample(4000))
         .run(&json_value(), |value| {
             let text = file(&Node::from(json!({ "config": value })));
             prop_assert_eq!(&read(&text, &environment)["config"], &value);
@@ -113,7 +114,7 @@ fn any_spec_value_reaches_the_worker_unchanged() {
 #[test]
 fn any_secret_value_reaches_the_worker_unchanged() {
     let secret = proptest::collection::btree_map("[a-zA-Z0-9_-]{1,20}", odd(), 0..5);
-    runner(3000)
+    runner(sample(3000))
         .run(&secret, |secret| {
             let source = source(json!({ "connector": "kafka" }));
             let data: SecretData = secret
@@ -143,7 +144,7 @@ fn any_secret_value_reaches_the_worker_unchanged() {
 fn distinct_secret_keys_get_distinct_environment_variables() {
     let names = "[a-zA-Z0-9._-]{1,6}";
     let pair = (any::<bool>(), names, names);
-    runner(5000)
+    runner(sample(5000))
         .run(&(pair, pair), |(one, other)| {
             let of = |(sink, name, key): &(bool, String, String)| {
                 variable(

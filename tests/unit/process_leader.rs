@@ -710,8 +710,9 @@ impl Random {
 /// Three candidates face network faults, Lease deletions and restarts. At most one may write at a time.
 #[test]
 fn under_any_network_faults_at_most_one_candidate_may_write() {
-    let first = rivven_test_support::seed::seed(100);
-    let led: u32 = (first..first + 100)
+    let storms = rivven_test_support::seed::sample(100);
+    let first = rivven_test_support::seed::seed(storms);
+    let led: u32 = (first..first + u64::from(storms))
         .map(|seed| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
@@ -722,8 +723,8 @@ fn under_any_network_faults_at_most_one_candidate_may_write() {
         })
         .sum();
     assert!(
-        led > 50_000,
-        "a leader existed in only {led} of 600 000 steps, so the faults are too severe for this test"
+        led > 500 * storms,
+        "a leader existed in only {led} of {storms} times 6000 steps, so the faults are too severe for this test"
     );
 }
 

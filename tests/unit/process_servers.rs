@@ -405,41 +405,6 @@ fn topic_metrics_have_user_labels_and_are_removed_with_the_topic() {
     assert!(!metrics.encode().unwrap().contains("rivven_topic_"));
 }
 
-/// Prometheus's default scrape timeout is ten seconds, and the operator serves no other request during a
-/// scrape.
-#[test]
-fn a_scrape_with_ten_thousand_topics_takes_less_than_half_a_second() {
-    let metrics = everything_counted();
-    let facts = TopicFacts {
-        partitions: 3,
-        records: Some(7),
-        replicas: Some(3),
-        in_sync: Some(3),
-        ..TopicFacts::default()
-    };
-    for topic in 0..10_000 {
-        let name = format!("topic-{topic}");
-        metrics.object(Kind::Topic, "a", &name, &decided(Phase::Ready, &[]));
-        metrics.topic(
-            "a",
-            &name,
-            TopicFacts {
-                topic: name.clone(),
-                ..facts.clone()
-            },
-        );
-    }
-    // Takes the fastest of five scrapes, because other processes may be using the CPU.
-    let scrape = |_| {
-        let began = Instant::now();
-        assert!(metrics.encode().unwrap().lines().count() > 50_000);
-        began.elapsed()
-    };
-    let took = (0..5).map(scrape).min().unwrap();
-    println!("a scrape with 10000 topics takes {} ms", took.as_millis());
-    assert!(took.as_millis() < bounds::limit(500, 5000), "{took:?}");
-}
-
 fn everything_counted() -> Metrics {
     let (metrics, took) = (Metrics::new("1.2.3"), Duration::from_millis(3));
     metrics.reconciled(Kind::Cluster, Outcome::Waiting, took);
@@ -624,4 +589,43 @@ async fn a_blocked_task_does_not_prevent_process_exit() {
     let output = in_time(child).await.unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("not everything stopped in time"));
+}
+
+mod benchmark {
+    use super::*;
+
+    /// Prometheus's default scrape timeout is ten seconds, and the operator serves no other request during a
+    /// scrape.
+    #[test]
+    fn a_scrape_with_ten_thousand_topics_takes_less_than_half_a_second() {
+        let metrics = everything_counted();
+        let facts = TopicFacts {
+            partitions: 3,
+            records: Some(7),
+            replicas: Some(3),
+            in_sync: Some(3),
+            ..TopicFacts::default()
+        };
+        for topic in 0..10_000 {
+            let name = format!("topic-{topic}");
+            metrics.object(Kind::Topic, "a", &name, &decided(Phase::Ready, &[]));
+            metrics.topic(
+                "a",
+                &name,
+                TopicFacts {
+                    topic: name.clone(),
+                    ..facts.clone()
+                },
+            );
+        }
+        // Takes the fastest of five scrapes, because other processes may be using the CPU.
+        let scrape = |_| {
+            let began = Instant::now();
+            assert!(metrics.encode().unwrap().lines().count() > 50_000);
+            began.elapsed()
+        };
+        let took = (0..5).map(scrape).min().unwrap();
+        println!("a scrape with 10000 topics takes {} ms", took.as_millis());
+        assert!(took.as_millis() < bounds::limit(500, 5000), "{took:?}");
+    }
 }

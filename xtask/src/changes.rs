@@ -17,7 +17,7 @@ pub(crate) fn announce(cluster: Cluster, packages: &[&str]) -> Result<()> {
         );
     }
     println!(
-        "- It keeps tools and builds in {}, in target/, and in the caches of cargo and Go.",
+        "- It keeps tools in {}, and builds in target/ and in the caches of cargo and Go.",
         cache.display()
     );
     println!("- It loads the kernel modules for containers, bridges, NAT and XFS.");

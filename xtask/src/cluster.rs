@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use crate::kubernetes::Release;
 use crate::progress::step;
 use crate::shell::{Run, both, program};
-use crate::{certificates, checkout, images, paths, tools};
+use crate::{certificates, checkout, images, paths, processes, tools};
 
 /// The local Kubernetes clusters. Both can run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -98,9 +98,6 @@ impl Cluster {
 
     /// Starts the cluster from scratch, and removes what an earlier run left.
     fn start(self) -> Result<()> {
-        if self == Self::Test {
-            tools::cert_manager()?;
-        }
         step(
             &format!(
                 "starting Kubernetes {} as cluster {}",
@@ -108,14 +105,19 @@ impl Cluster {
                 self.name()
             ),
             || {
-                self.script("down.sh")?.quiet()?;
-                self.script("up.sh")?.quiet()?;
-                if self == Self::Test {
-                    self.script("cert-manager.sh")?.quiet()?;
-                }
-                Ok(())
+                self.remove()?;
+                self.script("up.sh")?.quiet()
             },
         )
+    }
+
+    /// Starts cert-manager, unless it runs. Only long tests need it, because it must be compiled with Go.
+    pub(crate) fn start_cert_manager(self) -> Result<()> {
+        if self.state().join("run/cert-manager.pid").exists() {
+            return Ok(());
+        }
+        tools::cert_manager()?;
+        self.script("cert-manager.sh")?.quiet()
     }
 
     /// Starts the cluster if it is not up, and loads the image of the released broker. Builds these
@@ -150,9 +152,10 @@ impl Cluster {
     /// Like `up`, and also loads the image of the test broker.
     pub(crate) fn up_with_test_broker(self) -> Result<()> {
         self.up()?;
+        checkout::build(&["rivvend"])?;
         self.load(
             &images::test_broker(),
-            &[(&checkout::built("rivvend")?, "/app")],
+            &[(&checkout::path("rivvend"), "/app")],
         )
     }
 
@@ -164,7 +167,7 @@ impl Cluster {
     pub(crate) fn load_operator_with(self, operator: &Path, others: &[&str]) -> Result<()> {
         let mut files = vec![(operator.to_owned(), "/rivven-operator".to_owned())];
         for name in others {
-            files.push((checkout::built(name)?, format!("/{name}")));
+            files.push((checkout::path(name), format!("/{name}")));
         }
         files.push((self.ca_bundle()?, certificates::FILE.to_owned()));
         let files: Vec<_> = files
@@ -244,7 +247,7 @@ impl Cluster {
         let log = fs::File::create(self.state().join("log/volumes.log"))?;
         // Run a copy, because the next build replaces the original.
         let copy = self.state().join("run/volumes");
-        fs::copy(checkout::built("volumes")?, &copy)?;
+        fs::copy(checkout::path("volumes"), &copy)?;
         let mut daemon = program("setsid").arg(&copy).arg(self.state()).command();
         let child = daemon
             .stdin(Stdio::null())
@@ -259,7 +262,16 @@ impl Cluster {
     /// Removes the cluster.
     pub(crate) fn down(self) -> Result<()> {
         step(&format!("removing cluster {}", self.name()), || {
-            self.script("down.sh")?.quiet()
+            self.remove()
         })
+    }
+
+    fn remove(self) -> Result<()> {
+        processes::remove(&self.state())?;
+        // Another user has started no containers, and the script would need root.
+        if self.state().exists() || xtask_preflight::is_root() {
+            self.script("down.sh")?.quiet()?;
+        }
+        Ok(())
     }
 }

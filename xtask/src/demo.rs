@@ -1,25 +1,60 @@
 //! The demo: starts Kubernetes on a bare machine, installs the operator's chart, and runs the
 //! README's quick start. Then a three-broker cluster goes through every status phase under write load.
+//! A machine that allows no containers gets the shorter demo in [`without_root`].
 
+mod first_record;
 mod kubectl;
 mod phases;
+mod without_root;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
+use xtask_preflight::Task;
 
-use self::kubectl::{CLUSTER, Watch, apply};
+use self::first_record::{PROXY, TRIMMER, one_broker};
+use self::kubectl::{CLUSTER, apply};
 use crate::progress::step;
 use crate::shell::{in_the_background, propagate_panic};
-use crate::{checkout, images, paths, quick_start, tools};
+use crate::{changes, checkout, debian, images, paths, quick_start, tools};
 
-/// The only programs besides the operator that a cluster with a topic needs.
-const TRIMMER: &str = "rivven-wal-trimmer";
-const PROXY: &str = "rivven-proxy";
-const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 const PIPELINE: &str = "deploy/samples/pipeline.yaml";
 
-pub(crate) fn run(with_pipeline: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(crate) enum Pods {
+    /// With a real kubelet. That needs root and x86-64 Debian.
+    Containers,
+    /// As processes of the current user, on any Linux.
+    Processes,
+}
+
+pub(crate) fn run(with_pipeline: bool, pods: Option<Pods>) -> Result<()> {
+    let obstacle = match pods {
+        Some(Pods::Processes) => Some("--pods asks for that.".to_owned()),
+        None if !with_pipeline => xtask_preflight::first_problem(Task::Demo),
+        _ => None,
+    };
+    let Some(obstacle) = obstacle else {
+        println!(
+            "Pods run in containers, on a real Kubernetes. Only its storage driver is simulated."
+        );
+        let packages = if with_pipeline {
+            debian::FOR_PIPELINES
+        } else {
+            &[]
+        };
+        changes::announce(CLUSTER, packages)?;
+        return in_containers(with_pipeline);
+    };
+    ensure!(!with_pipeline, "--pipeline needs --pods containers");
+    println!(
+        "Pods run as processes, so scheduler, kubelet, network and volumes are simulated, and Helm and the operator's permissions are left out: {obstacle}"
+    );
+    without_root::run()
+}
+
+fn in_containers(with_pipeline: bool) -> Result<()> {
     let began = Instant::now();
     let operator = checkout::path("rivven-operator");
     if CLUSTER.is_up() {
@@ -39,7 +74,7 @@ pub(crate) fn run(with_pipeline: bool) -> Result<()> {
     let built = in_the_background(move || checkout::build(&others));
     let shown = || {
         install()?;
-        one_broker(began)?;
+        one_broker(began, exchange)?;
         propagate_panic(built.join())?;
         CLUSTER.load_operator(&operator)?;
         if with_pipeline {
@@ -82,25 +117,6 @@ fn install() -> Result<()> {
             helm.args(["--wait", "--timeout", "10m"]).quiet()
         },
     )
-}
-
-/// Creates a cluster of one released broker and a topic, and writes and reads a record.
-fn one_broker(began: Instant) -> Result<()> {
-    println!("==> applying {SAMPLE}; this is what kubectl get -w shows:");
-    let watches = [
-        Watch::start(&["rivvenclusters"])?,
-        Watch::start(&["rivventopics"])?,
-    ];
-    apply(SAMPLE, ["rivvencluster/quickstart", "rivventopic/orders"])?;
-    exchange()?;
-    drop(watches);
-    let passed = began.elapsed().as_secs();
-    println!(
-        "    {} min {} s after the start of the demo",
-        passed / 60,
-        passed % 60
-    );
-    Ok(())
 }
 
 /// Changes rows in PostgreSQL, and reads the changes back from the Parquet files in a bucket.

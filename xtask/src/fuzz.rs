@@ -6,32 +6,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{checkout, paths};
+use crate::checkout;
+use crate::test::programs;
 
-/// The randomized tests: package folder, package name, test program, and a filter for test names.
-const RANDOM: &[(&str, &str, &str, &str)] = &[
-    ("fsm", "rivven-fsm", "all", "properties::"),
-    ("fsm", "rivven-fsm", "all", "sequences::"),
-    ("fsm", "rivven-fsm", "all", "input::"),
-    ("", "rivven-operator", "model", "extreme_values::"),
-    ("", "rivven-operator", "unit", "is_handled_or_refused"),
-    ("", "rivven-operator", "unit", "under_any_network"),
-    (
-        "",
-        "rivven-operator",
-        "model",
-        "the_order_of_the_controllers",
-    ),
-    ("crates/worker", "rivven-worker", "all", "pgoutput::"),
-    ("crates/worker", "rivven-worker", "all", "mysql::decoder::"),
-    (
-        "crates/proxy",
-        "rivven-proxy",
-        "rivven_proxy",
-        "inspect::fuzz::",
-    ),
-    ("tests/sim", "rivven-sim", "all", "in_any_order"),
-    ("tests/broker", "rivven-test-broker", "all", "chaos::"),
+/// The randomized tests: their program, and a filter for their names.
+const RANDOM: [(&str, &str); 12] = [
+    ("fsm", "properties::"),
+    ("fsm", "sequences::"),
+    ("fsm", "input::"),
+    ("model", "extreme_values::"),
+    ("unit", "is_handled_or_refused"),
+    ("unit", "under_any_network"),
+    ("model", "the_order_of_the_controllers"),
+    ("worker", "pgoutput::"),
+    ("worker_servers", "mysql::decoder::"),
+    ("rivven-proxy", "inspect::fuzz::"),
+    ("sim", "in_any_order"),
+    ("test_broker", "chaos::"),
 ];
 
 /// Runs random cases for `minutes`, and lets the last test finish. Reports each failure once, with
@@ -39,14 +30,15 @@ const RANDOM: &[(&str, &str, &str, &str)] = &[
 pub(crate) fn run(minutes: u64) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(minutes * 60);
     let (mut cases, mut failures) = (0, BTreeMap::new());
-    // Use the optimized build of `cargo xtask test`, which runs many more cases.
-    let programs = checkout::tests(&["--tests"])?.tests;
-    for (folder, package, tests, names) in RANDOM.iter().cycle() {
+    // The optimized build runs many more cases.
+    checkout::optimize();
+    let is_random = |it: &programs::Program| RANDOM.iter().any(|(name, _)| *name == it.name);
+    let programs = programs::build(is_random, true)?;
+    for (tests, names) in RANDOM.iter().cycle() {
         let seed = RandomState::new().hash_one(cases) >> 32;
-        let folder = paths::root().join(folder);
-        let program = programs.iter().find(|program| program.is(&folder, tests));
+        let program = programs.iter().find(|program| program.name == *tests);
         let run = program
-            .with_context(|| format!("{package} has no test program {tests}"))?
+            .with_context(|| format!("there is no test program {tests}"))?
             .run();
         let run = run
             .args([names, "--show-output"])
@@ -64,9 +56,7 @@ pub(crate) fn run(minutes: u64) -> Result<()> {
         }
         cases += drawn;
         for name in printed.lines().filter_map(failed) {
-            let again = format!(
-                "PROPTEST_RNG_SEED={seed} cargo test --package {package} --test {tests} -- --exact {name}"
-            );
+            let again = format!("PROPTEST_RNG_SEED={seed} cargo xtask test {name}");
             if !failures.contains_key(name) {
                 println!("{printed}\n{again}\n");
                 failures.insert(name.to_owned(), again);

@@ -16,15 +16,14 @@ const MONITORING: &str = "deploy/monitoring/kubernetes.yaml";
 
 /// Writes the generated files, or with `check` fails if one is not current.
 pub(crate) fn run(check: bool) -> Result<()> {
-    for test in checkout::tests(&["--test", "generated_files"])?.tests {
-        let test = test.run().arg("--nocapture");
-        if check {
-            test
-        } else {
-            test.env("UPDATE_GENERATED", "1")
-        }
-        .show()?;
+    let test =
+        checkout::cargo("test").args(["--quiet", "--test=generated_files", "--", "--nocapture"]);
+    if check {
+        test
+    } else {
+        test.env("UPDATE_GENERATED", "1")
     }
+    .show()?;
     // The manifests come last, because the chart includes the CRDs.
     manifests_are_current(check)
 }

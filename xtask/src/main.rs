@@ -12,6 +12,7 @@ mod guards;
 mod images;
 mod kubernetes;
 mod paths;
+mod processes;
 mod progress;
 mod quick_start;
 mod ready_made;
@@ -49,9 +50,18 @@ enum Task {
         /// Instead of three brokers, runs the pipeline from PostgreSQL through a topic to S3.
         #[arg(long)]
         pipeline: bool,
+        /// How pods run. By default in containers, if this machine allows that.
+        #[arg(long, value_enum)]
+        pods: Option<demo::Pods>,
     },
-    /// Proves every feature once: this is what CI runs.
+    /// Adds to `cargo test` what needs the released broker, databases or Kubernetes: every feature once.
     Test {
+        /// Runs only the tests of any tier whose name contains one of these, and builds only what they need.
+        #[arg(conflicts_with_all = ["long", "only"])]
+        names: Vec<String>,
+        /// Runs nothing, and lists every test with its tier.
+        #[arg(long, conflicts_with_all = ["names", "long", "only"])]
+        list: bool,
         /// Runs a suite of long tests instead, or all of them in turn, which takes hours.
         #[arg(long, value_name = "SUITE", num_args = 0..=1, default_missing_value = "all")]
         long: Option<Suite>,
@@ -151,14 +161,11 @@ impl Task {
     fn announce(&self) -> Result<()> {
         let for_tests = |more| [debian::FOR_PIPELINES, debian::FOR_TESTS, more].concat();
         match self {
-            Self::Demo { pipeline: true } => {
-                changes::announce(Cluster::Demo, debian::FOR_PIPELINES)
-            }
-            Self::Demo { .. } => changes::announce(Cluster::Demo, &[]),
             Self::Up { name } => changes::announce(*name, &[]),
             Self::Test {
                 long: Some(suite), ..
             } => changes::announce(Cluster::Test, &for_tests(&suite.packages())),
+            Self::Test { names, list, .. } if *list || !names.is_empty() => Ok(()),
             Self::Test { .. } | Self::E2e { .. } => {
                 changes::announce(Cluster::Test, &for_tests(&[]))
             }
@@ -169,14 +176,13 @@ impl Task {
         }
     }
 
-    /// Whether the task measures programs of the tests' own build. `Benchmark` measures only release builds.
-    const fn measures(&self) -> bool {
+    /// Whether the task measures, or runs for long enough that optimizing saves time.
+    const fn is_optimized(&self) -> bool {
         matches!(
             self,
-            Self::Test {
-                long: Some(Suite::Benchmarks),
-                ..
-            } | Self::E2e { release: true, .. }
+            Self::Test { long: Some(_), .. }
+                | Self::E2e { release: true, .. }
+                | Self::Benchmark
                 | Self::Many { .. }
                 | Self::Soak { .. }
                 | Self::Measure { .. }
@@ -188,16 +194,8 @@ impl Task {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     cli.kubernetes.select();
-    if cli.task.measures() {
+    if cli.task.is_optimized() {
         checkout::optimize();
-    } else if matches!(
-        cli.task,
-        Task::Demo { .. }
-            | Task::Up {
-                name: Cluster::Demo
-            }
-    ) {
-        checkout::skip_optimizing_the_operator();
     }
     match run(cli.task) {
         Ok(()) => ExitCode::SUCCESS,
@@ -215,29 +213,33 @@ fn run(task: Task) -> Result<()> {
         Task::Advisories => test::advisories(),
         Task::Packages => tools::from_debian(),
         Task::QuickStart => quick_start::readme(Cluster::Demo),
-        Task::Demo { pipeline } => demo::run(pipeline),
-        Task::Test { only, long } => test::run(only.as_deref(), long),
+        Task::Demo { pipeline, pods } => demo::run(pipeline, pods),
+        Task::Test { list: true, .. } => test::list(),
+        Task::Test { names, .. } if !names.is_empty() => test::run_named(&names, None),
+        Task::Test { only, long, .. } => test::run(only.as_deref(), long),
         Task::Fuzz { minutes } => fuzz::run(minutes),
         Task::Guards { name } => guards::run(name.as_deref()),
-        Task::E2e { names, release } => test::end_to_end::run(&names, release),
+        Task::E2e { names, release } => {
+            if release {
+                checkout::use_released()?;
+            }
+            test::run_named(&names, Some(test::programs::Needs::Kubernetes))
+        }
         Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes, true),
         Task::Benchmark => test::benchmark(),
         Task::Measure { args } => test::end_to_end::measure(&args),
         Task::Renew => test::end_to_end::renew(),
-        Task::Oldest => test::oldest(),
+        Task::Oldest => test::end_to_end::oldest(),
         Task::Up { name } => {
             name.up_with_test_broker()?;
             println!("\n{}", name.exports()?);
             Ok(())
         }
-        Task::Down { name } => {
-            shell::nobody_is_behind();
-            name.map_or_else(
-                || Cluster::Test.down().and(Cluster::Demo.down()),
-                Cluster::down,
-            )
-        }
+        Task::Down { name } => name.map_or_else(
+            || Cluster::Test.down().and(Cluster::Demo.down()),
+            Cluster::down,
+        ),
         Task::Generate { check } => generate::run(check),
         Task::Release { out, programs, to } => release::run(out, programs.as_deref(), &to),
     }

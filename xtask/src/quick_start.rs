@@ -117,19 +117,23 @@ pub(crate) fn test(cluster: Cluster) -> Result<()> {
         of("quickstart")?.contains("/orders") && of("other")?.is_empty(),
         "the field selector selects other objects"
     );
-    other_samples(cluster)
+    // There is no metrics-server, so nothing autoscales.
+    let autoscaled = "
+        kubectl apply -f deploy/samples/autoscaled-connect.yaml
+        kubectl wait rivvenconnect/generated --for=condition=Ready --timeout=5m
+        kubectl wait hpa/generated --for=condition=AbleToScale --timeout=5m";
+    shell(cluster, autoscaled).map(|printed| println!("{printed}"))
 }
 
-/// Runs the samples that work with released images and that no other test applies, with the
-/// prerequisites from `deploy/samples/README.md`. There is no metrics-server, so nothing autoscales.
-fn other_samples(cluster: Cluster) -> Result<()> {
+/// Runs the sample that needs cert-manager on a new cluster, with the prerequisites from `deploy/samples/README.md`.
+pub(crate) fn production(cluster: Cluster) -> Result<()> {
     const COMMANDS: &str = "
         helm upgrade rivven-operator charts/rivven-operator --namespace rivven-system --wait \
           --reuse-values --set volumeFigures.enabled=true
-        kubectl apply -f tests/cluster/issuer.yaml
-        kubectl apply -f deploy/samples/autoscaled-connect.yaml -f deploy/samples/production.yaml
-        kubectl wait rivvenconnect/generated rivventopic/payments --for=condition=Ready --timeout=5m
-        kubectl wait hpa/generated --for=condition=AbleToScale --timeout=5m";
-    println!("{}", shell(cluster, COMMANDS)?);
-    Ok(())
+        kubectl apply -f tests/cluster/issuer.yaml -f deploy/samples/production.yaml
+        kubectl wait rivventopic/payments --for=condition=Ready --timeout=5m";
+    cluster.up()?;
+    cluster.start_cert_manager()?;
+    INSTALL.run(cluster)?;
+    shell(cluster, COMMANDS).map(|printed| println!("{printed}"))
 }

@@ -19,7 +19,7 @@ pub(crate) use self::destination::Destination;
 use crate::images::BESIDE_OPERATOR;
 use crate::progress::step;
 use crate::shell::program;
-use crate::{generate, paths, tools};
+use crate::{checkout, generate, paths, tools};
 
 /// Writes the release to `out`. Takes the programs from `programs`, or builds them for this machine.
 pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>, to: &Destination) -> Result<()> {
@@ -159,7 +159,7 @@ fn build() -> Result<(&'static Platform, PathBuf)> {
             ]);
             let build = build.args(programs().flat_map(|name| ["--package", name]));
             build
-                .env("RUSTFLAGS", tools::STATIC)
+                .env("RUSTFLAGS", checkout::STATIC)
                 .dir(paths::root())
                 .show()
         },

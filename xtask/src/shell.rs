@@ -12,30 +12,9 @@ use crate::progress::Progress;
 /// A program that is about to run.
 pub(crate) struct Run(Command);
 
-/// The cgroup for processes with idle priority: its path in cgroups v1 and in v2.
-const BEHIND: [&str; 2] = [
-    "/sys/fs/cgroup/cpu/rivven-behind",
-    "/sys/fs/cgroup/rivven-behind",
-];
-
-/// Removes the idle-priority cgroup if its processes have exited.
-pub(crate) fn nobody_is_behind() {
-    for group in BEHIND {
-        let _ = std::fs::remove_dir(group);
-    }
-}
-
 /// Creates a command for a program.
 pub(crate) fn program(name: impl AsRef<OsStr>) -> Run {
-    let mut command = Command::new(name);
-    // Drop the variables that `cargo run` sets for this package. When they change, as in another
-    // checkout, cargo rebuilds `ring` and everything that uses TLS.
-    let printed =
-        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(printed)) {
-        command.env_remove(name);
-    }
-    Run(command)
+    Run(xtask_preflight::command(name))
 }
 
 impl Run {
@@ -61,24 +40,7 @@ impl Run {
 
     /// Makes the command run in a network namespace.
     pub(crate) fn in_network(self, name: &str) -> Self {
-        self.by(program("nsenter").arg(format!("--net=/run/netns/{name}")))
-    }
-
-    /// Makes the command use only idle CPU time. `nice` alone is not enough: Linux shares the CPU
-    /// among sessions first, and each program of a local Kubernetes has its own session.
-    pub(crate) fn behind_all(self) -> Self {
-        const SCRIPT: &str = r#"
-for group in $RIVVEN_BEHIND; do
-  mkdir "$group"
-  echo 1 >"$group/cpu.idle" && echo $$ >"$group/cgroup.procs" && break
-done 2>/dev/null
-exec nice -n 19 "$@""#;
-        let sh = program("sh").env("RIVVEN_BEHIND", BEHIND.join(" "));
-        self.by(sh.args(["-c", SCRIPT, "behind"]))
-    }
-
-    /// Wraps this command in the launcher command `other`.
-    fn by(self, mut other: Self) -> Self {
+        let mut other = program("nsenter").arg(format!("--net=/run/netns/{name}"));
         other.0.arg(self.0.get_program()).args(self.0.get_args());
         for (key, value) in self.0.get_envs() {
             match value {

@@ -1,151 +1,172 @@
-//! Runs all tests in groups called parts, times each part, and prints one summary at the end. A part
+//! Runs tests in groups called parts, one after the other, and prints one summary at the end. A part
 //! that cannot run fails instead of being skipped.
 
+mod checks;
 pub(crate) mod end_to_end;
-mod level;
+mod mode;
 mod optional;
-mod parts;
-mod schedule;
+pub(crate) mod programs;
+mod selection;
 mod suites;
 mod systems;
 mod tally;
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
-use crate::progress::{self, Progress};
-use crate::tools;
-use parts::{PARTS, Part};
-pub(crate) use parts::{advisories, benchmark, oldest};
-use schedule::Lane;
-pub(crate) use suites::Suite;
-use tally::{Show, Tally};
+use crate::{checkout, progress, quick_start};
+pub(crate) use checks::advisories;
+use end_to_end::{CLUSTER, on_new_cluster};
+use mode::Mode;
+use programs::{Needs, Program};
+pub(crate) use suites::{Suite, benchmark};
+use tally::{ONE, Part, Tally};
 
 /// How many of the slowest tests the summary lists.
 const SLOWEST: usize = 10;
 
-type Row = (&'static str, Tally, (Duration, f64));
+/// What `cargo xtask test` adds to `cargo test` and the static checks.
+const PARTS: [Part; 7] = [
+    ("tools", || {
+        let mut programs = programs::all()?;
+        programs.retain(|program| program.needs == Needs::Servers);
+        programs
+            .iter()
+            .try_for_each(selection::install_servers)
+            .map(|()| ONE)
+    }),
+    ("build", || {
+        checkout::build(&end_to_end::PROGRAMS)?;
+        programs::build(|program| program.needs != Needs::Nothing, false).map(|_| ONE)
+    }),
+    ("what a broker must answer", || {
+        short(|it| it.needs == Needs::Servers && !it.is_in("crates/worker") && !it.is_in("xtask"))
+    }),
+    ("worker", || {
+        short(|it| it.needs == Needs::Servers && it.is_in("crates/worker"))
+    }),
+    ("release, demo without root", || {
+        short(|it| it.needs == Needs::Servers && it.is_in("xtask"))
+    }),
+    ("quick start", || {
+        // The chart installs the CRDs, so it needs a new cluster.
+        on_new_cluster(|| {
+            CLUSTER
+                .up()
+                .and_then(|()| quick_start::test(CLUSTER))
+                .map(|()| ONE)
+        })
+    }),
+    ("end to end", || {
+        on_new_cluster(|| short(|it| it.needs == Needs::Kubernetes))
+    }),
+];
+
+fn short(has_program: fn(&Program) -> bool) -> Result<Tally> {
+    selection::run(&Mode::default(), has_program, |_, _| true)
+}
 
 /// Runs the parts whose name contains `only`.
 pub(crate) fn run(only: Option<&str>, long: Option<Suite>) -> Result<()> {
-    if long == Some(Suite::All) {
-        return suites::run_each(only);
-    }
-    level::select(long.is_some());
-    let overlaps = only.is_none() && long.is_none();
-    if overlaps {
-        tools::in_advance();
-    }
-    let busy_before = busy_seconds();
-    let began = Instant::now();
-    let selected = long
-        .map_or_else(|| PARTS.to_vec(), Suite::parts)
-        .into_iter()
-        .filter(|(name, _)| only.is_none_or(|only| name.contains(only)));
-    let rows = schedule::run(selected.map(|part| {
-        let lane = if overlaps {
-            parts::lane(part.0)
-        } else {
-            Lane::Main
-        };
-        (lane, move || run_part(part, lane))
-    }));
-    println!(
-        "\n{:<28} {:>8} {:>8} {:>9} {:>12} {:>14}",
-        "part", "passed", "failed", "seconds", "CPU of tests", "CPU of machine"
-    );
-    for (name, tally, (took, machine)) in &rows {
-        println!(
-            "{name:<28} {:>8} {:>8} {:>9.1} {:>12.1} {machine:>14.1}",
-            tally.passed,
-            tally.failed,
-            took.as_secs_f64(),
-            tally.cpu_seconds
-        );
-    }
-    let took = began.elapsed();
-    println!("{:<46} {:>9.1}", "all", took.as_secs_f64());
-    if let Some((before, after)) = busy_before.zip(busy_seconds()) {
-        println!(
-            "{:<46} {:>9.1}",
-            "processor time of the machine",
-            after - before
-        );
-    }
-    println!();
-    let mut slowest: Vec<_> = rows.iter().flat_map(|(_, tally, _)| &tally.took).collect();
-    slowest.sort_by(|a, b| b.0.total_cmp(&a.0));
-    println!("{:<101} {:>9}", "the slowest tests", "seconds");
-    slowest
-        .iter()
-        .take(SLOWEST)
-        .for_each(|(seconds, name)| println!("{name:<101} {seconds:>9.1}"));
-    println!();
-    let (passed, failed) = rows.iter().fold((0, 0), |(p, f), (_, tally, _)| {
-        (p + tally.passed, f + tally.failed)
-    });
-    for (name, tally, _) in &rows {
+    let mut parts = long.map_or_else(|| [&checks::PARTS[..], &PARTS].concat(), Suite::parts);
+    parts.retain(|(name, _)| name.contains(only.unwrap_or_default()));
+    ensure!(!parts.is_empty(), "no part has such a name");
+    let (mut table, mut all, began) = (Vec::new(), Tally::default(), Clock::now());
+    for (name, part) in parts {
+        println!("\n=== {name}");
+        let clock = Clock::now();
+        let mut tally =
+            progress::reported(name, part).unwrap_or_else(|error| Tally::failure(&error));
+        table.push(clock.row(name, &tally));
         tally
             .failures
-            .iter()
-            .for_each(|failure| println!("{name}: {failure}"));
+            .iter_mut()
+            .for_each(|it| it.insert_str(0, &format!("{name}: ")));
+        all = all + tally;
     }
-    for line in optional::left_out() {
-        println!("{line}");
+    println!(
+        "\n{:<30} {:>7} {:>7} {:>9} {:>15}",
+        "part", "passed", "failed", "seconds", "processor time"
+    );
+    println!("{}\n{}\n", table.join("\n"), began.row("all", &all));
+    all.took.sort_by(|a, b| b.0.total_cmp(&a.0));
+    println!("{:>9}  the slowest tests", "seconds");
+    for (seconds, name) in all.took.iter().take(SLOWEST) {
+        println!("{seconds:>9.1}  {name}");
     }
-    println!("{passed} passed, {failed} failed");
-    if failed > 0 || passed == 0 {
-        bail!("the tests did not pass");
+    conclude(&all)
+}
+
+/// Runs the tests whose name contains one of `names`: the short ones, or the long ones if there is no short one.
+pub(crate) fn run_named(names: &[String], needs: Option<Needs>) -> Result<()> {
+    let any =
+        |matches: &dyn Fn(&str) -> bool| names.is_empty() || names.iter().any(|it| matches(it));
+    let has_program = |it: &Program| {
+        needs.is_none_or(|needs| it.needs == needs) && any(&|name| it.may_have(name))
+    };
+    let has_test = |_: &Program, test: &str| any(&|name| test.contains(name));
+    let mut mode = Mode::default();
+    mode.with_long = names.iter().any(|name| name.contains("long::"));
+    let mut tally = selection::run(&mode, has_program, has_test)?;
+    if tally.passed + tally.failed == 0 {
+        mode.with_long = true;
+        tally = selection::run(&mode, has_program, has_test)?;
+    }
+    conclude(&tally)
+}
+
+/// Prints every test with the command of the first tier that runs it, and how many each command adds.
+pub(crate) fn list() -> Result<()> {
+    let mut counts = BTreeMap::new();
+    for program in programs::build(|_| true, true)? {
+        for test in program.tests()? {
+            let command = match program.needs {
+                _ if programs::is_long(&test) => {
+                    format!("cargo xtask test --long {}", Suite::of(&program, &test))
+                }
+                Needs::Nothing => "cargo test".to_owned(),
+                Needs::Servers | Needs::Kubernetes => "cargo xtask test".to_owned(),
+            };
+            println!("{command:<36} {:<20} {test}", program.name);
+            *counts.entry(command).or_insert(0) += 1;
+        }
+    }
+    println!();
+    for (command, count) in counts {
+        println!("{command:<36} {count:>5}");
     }
     Ok(())
 }
 
-fn run_part((name, part): Part, lane: Lane) -> Row {
-    if !lane.overlaps_later_jobs() {
-        println!("\n=== {name}");
-        return timed(name, part, &mut |line| println!("{line}"));
+fn conclude(tally: &Tally) -> Result<()> {
+    println!();
+    for line in tally.failures.iter().chain(optional::left_out().iter()) {
+        println!("{line}");
     }
-    let mut lines = vec![format!("\n=== {name}, beside others")];
-    let row = timed(name, part, &mut |line| lines.push(line.to_owned()));
-    // Print all lines at once, so that they do not interleave with those of other parts.
-    println!("{}", lines.join("\n"));
-    row
+    println!("{} passed, {} failed", tally.passed, tally.failed);
+    ensure!(tally.failed == 0, "the tests did not pass");
+    ensure!(tally.passed > 0, "no test has such a name");
+    Ok(())
 }
 
-/// Returns the machine's total CPU time so far. Only this total includes the local Kubernetes, which is
-/// not a child of this process.
-fn busy_seconds() -> Option<f64> {
-    let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    // User, nice and system time, in hundredths of a second.
-    let ticks = stat.split_whitespace().skip(1).take(3);
-    Some(ticks.map(str::parse::<f64>).sum::<Result<f64, _>>().ok()? / 100.0)
-}
+/// The time, and the processor time of the whole machine. Only that includes the local Kubernetes, which
+/// is not a child of this process.
+struct Clock(Instant, f64);
 
-/// Runs a part. Returns its test counts, its duration, and the machine's CPU time during the part,
-/// which includes the parts that ran concurrently.
-fn timed(name: &'static str, part: fn(Show) -> Result<Tally>, show: Show) -> Row {
-    let (began, before) = (Instant::now(), busy_seconds());
+impl Clock {
+    fn now() -> Self {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        // User, nice and system time, in hundredths of a second.
+        let ticks = stat.split_whitespace().skip(1).take(3);
+        let ticks: f64 = ticks.filter_map(|it| it.parse::<f64>().ok()).sum();
+        Self(Instant::now(), ticks / 100.0)
+    }
 
-    let outcome = progress::reported(name, || {
-        let (progress, mut ended) = (Progress::current(), 0);
-        part(&mut |line| {
-            if line.starts_with("test ") && line.contains(" ... ") {
-                ended += 1;
-                progress.update(&format!("tests finished: {ended}"));
-            }
-            show(line);
-        })
-    });
-    let outcome = outcome.unwrap_or_else(|error| {
-        show(&format!("{error:#}"));
-        Tally {
-            failed: 1,
-            failures: vec![format!("{error:#}")],
-            ..Tally::default()
-        }
-    });
-    let busy = before.zip(busy_seconds());
-    let busy = busy.map_or(0.0, |(before, after)| after - before);
-    (name, outcome, (began.elapsed(), busy))
+    /// A row of the summary, for what has run since this time.
+    fn row(&self, name: &str, Tally { passed, failed, .. }: &Tally) -> String {
+        let (seconds, busy) = (self.0.elapsed().as_secs_f64(), Self::now().1 - self.1);
+        format!("{name:<30} {passed:>7} {failed:>7} {seconds:>9.1} {busy:>15.1}")
+    }
 }

@@ -11,8 +11,8 @@ use sha2::{Digest, Sha256};
 
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
 use crate::progress::step;
-use crate::shell::{Run, program};
-use crate::{debian, paths, ready_made};
+use crate::shell::program;
+use crate::{checkout, debian, paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
 const KUBERNETES: &str = "1.34.4";
@@ -21,18 +21,6 @@ const KUBERNETES: &str = "1.34.4";
 pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
 const CARGO_DENY: &str = "0.20.2";
-/// Static binaries for images that hold nothing else.
-pub(crate) const TARGET: &str = "x86_64-unknown-linux-gnu";
-pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
-
-/// The command for cargo that builds static programs.
-pub(crate) fn static_cargo() -> Run {
-    program("cargo")
-        .env("RUSTFLAGS", STATIC)
-        .env("CARGO_TERM_COLOR", "never")
-        // With huge pages for its allocator, the compiler needs about a tenth less time.
-        .env("MALLOC_CONF", "thp:always,metadata_thp:always")
-}
 
 /// The Go module of everything that the local Kubernetes runs. In a single module, shared
 /// dependencies have one version and are compiled once.
@@ -44,36 +32,26 @@ static GO: Mutex<()> = Mutex::new(());
 static RELEASED: Mutex<()> = Mutex::new(());
 static PYTHON: Mutex<()> = Mutex::new(());
 
-/// Starts to build the tools of later test parts, in the order in which they are needed. Errors are
-/// ignored here: the part that needs the tool tries again and reports them.
-pub(crate) fn in_advance() {
-    std::thread::spawn(|| {
-        let _ = cert_manager();
-        let _ = broker();
-        let _ = connect();
-    });
-    std::thread::spawn(|| {
-        let _ = for_cluster();
-        let _ = for_pipelines();
-        let _ = mariadb();
-        let _ = mysql();
-    });
-}
-
-/// Installs everything that a local Kubernetes needs.
-pub(crate) fn for_cluster() -> Result<()> {
-    debian::install(debian::FOR_CLUSTER)?;
-    runtime()?;
+/// Installs etcd and the programs of Kubernetes. That needs no root.
+pub(crate) fn kubernetes() -> Result<()> {
     let bin = paths::bin()?;
     let names = [&PROGRAMS[..], &["kubectl"]].concat();
     let version = Release::Prebuilt.version();
     let packages = ["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}"));
     let ready_made = packages.each_ref().map(String::as_str);
     if !ready_made::install(&bin, LOCAL, &ready_made, &names)? {
-        kubernetes(&bin, &names)?;
+        compile_kubernetes(&bin, &names)?;
     }
     Release::selected().compile()?;
-    etcd(&bin)?;
+    etcd(&bin)
+}
+
+/// Installs everything that a local Kubernetes with containers needs.
+pub(crate) fn for_cluster() -> Result<()> {
+    debian::install(debian::FOR_CLUSTER)?;
+    runtime()?;
+    kubernetes()?;
+    let bin = paths::bin()?;
     if !ready_made::install(&bin, "coredns", &["coredns=1.8.4"], &["coredns"])? {
         go(
             &bin,
@@ -87,7 +65,7 @@ pub(crate) fn for_cluster() -> Result<()> {
     helm().map(drop)
 }
 
-fn kubernetes(bin: &Path, names: &[&str]) -> Result<()> {
+fn compile_kubernetes(bin: &Path, names: &[&str]) -> Result<()> {
     let packages: Vec<String> = names
         .iter()
         .map(|name| format!("k8s.io/kubernetes/cmd/{name}"))
@@ -406,12 +384,12 @@ pub(crate) fn broker() -> Result<PathBuf> {
     released("rivvend", "broker", "0", &[])
 }
 
-/// The released broker as the benchmark of sources needs it.
+/// The released broker for benchmarks and for other machines: optimized and static.
 pub(crate) fn optimized_broker() -> Result<PathBuf> {
     released("rivvend", "broker-optimized", "2", &[])
 }
 
-/// Builds the released connect worker, static, from its published crate.
+/// Builds the released connect worker from its published crate.
 ///
 /// Omits the warehouses and clouds that no test uses. 0.0.22 does not compile without both databases.
 pub(crate) fn connect() -> Result<PathBuf> {
@@ -423,7 +401,7 @@ pub(crate) fn connect() -> Result<PathBuf> {
     released("rivven-connect", "connect", "0", &features)
 }
 
-/// Builds a released program, static, from its published crate into a folder of the cache.
+/// Builds a released program from its published crate into a folder of the cache.
 fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> Result<PathBuf> {
     let _building = RELEASED.lock();
     let root = paths::cache()?.join(folder);
@@ -432,7 +410,7 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
     if version.is_ok_and(|version| version.trim().ends_with(BROKER)) {
         return Ok(binary);
     }
-    let install = static_cargo()
+    let install = program("cargo")
         .args([
             "install",
             package,
@@ -441,7 +419,7 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
             "--locked",
             "--force",
         ])
-        .args(["--target", TARGET, "--root"])
+        .arg("--root")
         .arg(&root)
         .args(features)
         // All released programs share most dependencies.
@@ -449,6 +427,12 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
         .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", opt_level)
         // Run outside this checkout, which may pin another compiler.
         .dir("/");
+    // Not every system has a static C library.
+    let install = if opt_level == "0" {
+        install
+    } else {
+        checkout::statically(install)
+    };
     let what = format!("building the released {package} {BROKER}");
     step(&what, || install.quiet())?;
     Ok(binary)

@@ -1,5 +1,5 @@
 name: Prepare the runner
-description: Provides the disk space, Go and micromamba for `cargo xtask test`
+description: Provides the disk space, Go and micromamba for `cargo xtask test` and its long suites
 runs:
   using: composite
   steps:

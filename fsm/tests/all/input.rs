@@ -6,7 +6,8 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rivven_fsm::pattern::matches;
 use rivven_fsm::schedule;
 
-fn runner(cases: u32) -> TestRunner {
+fn runner(all: u32) -> TestRunner {
+    let cases = crate::seed::sample(all);
     let rng_seed = RngSeed::Fixed(crate::seed::seed(cases));
     TestRunner::new(Config {
         cases,

@@ -364,7 +364,7 @@ fn disturbed(world: &mut World, random: &mut Random) {
 fn scaling_converges_after_random_spec_changes_and_faults() {
     let (mut longest, mut scaled, mut moved, mut left, mut disturbances) =
         (0, 0_u64, 0_u64, 0_u64, 0_u64);
-    let traces = 20_000;
+    let traces = u64::from(crate::seed::sample(20_000));
     for seed in 0..traces {
         let mut random = Random(seed);
         let mut world = World::new(1 + u32::try_from(random.below(5)).unwrap());
@@ -420,7 +420,7 @@ fn scaling_converges_after_random_spec_changes_and_faults() {
         "scaling: traces: {traces}, disturbances: {disturbances}, scaled: {scaled}, replicas moved: {moved}, voters changed: {left}, longest: {longest} rounds"
     );
     assert!(
-        scaled >= 20_000 && moved >= 10_000 && left >= 20_000,
+        scaled >= traces && moved >= traces / 2 && left >= traces,
         "{scaled} {moved} {left}"
     );
 }

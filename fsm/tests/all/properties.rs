@@ -17,18 +17,16 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::{Kind, Phase};
 
-const CASES: u32 = 8_000;
-
 /// Runs the cases and prints how many there were.
 fn check<S: Strategy>(
     name: &str,
     strategy: S,
     test: impl Fn(S::Value) -> Result<(), TestCaseError>,
 ) {
-    let ran = Cell::new(0_u32);
-    let rng_seed = RngSeed::Fixed(crate::seed::seed(CASES));
+    let (cases, ran) = (crate::seed::sample(8_000), Cell::new(0_u32));
+    let rng_seed = RngSeed::Fixed(crate::seed::seed(cases));
     let config = Config {
-        cases: CASES,
+        cases,
         rng_seed,
         failure_persistence: None,
         ..Config::default()
@@ -43,7 +41,7 @@ fn check<S: Strategy>(
         "{name}: {}",
         outcome.err().map_or_else(String::new, |e| e.to_string())
     );
-    assert!(ran.get() >= CASES, "{name}: only {} cases", ran.get());
+    assert!(ran.get() >= cases, "{name}: only {} cases", ran.get());
 }
 
 fn phase() -> impl Strategy<Value = Option<Phase>> {

@@ -26,56 +26,6 @@ fn sink(name: &str, topic: &str, group: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_start_after_the_proxy_has_their_login_which_ends_with_their_object() {
-    let world = secured(&json!({})).await;
-    freeze(&world, true);
-    let topics = json!({ "include": ["orders"] });
-    world.apply(backup(&json!({ "topics": topics })));
-    world.apply(restore(
-        &json!({ "topics": topics, "rename": { "orders": "again" } }),
-    ));
-    world.apply(connect(&json!({ "sinks": [sink("log", "orders", "log")] })));
-    world.pass(10).await;
-    assert!(world.list("jobs.batch").is_empty() && world.list("deployments.apps").is_empty());
-    for (resource, name) in [(BACKUPS, "b"), (RESTORES, "r"), (CONNECTS, "p")] {
-        assert_message(&world.status(resource, name), "has not confirmed the login");
-    }
-    freeze(&world, false);
-    world.pass(30).await;
-    for (resource, name, login) in [
-        ("jobs.batch", "rivven-backup-b", "backup:b"),
-        ("jobs.batch", "rivven-restore-r", "restore:r"),
-        ("deployments.apps", "rivven-connect-p", "connect:default.p"),
-    ] {
-        let (name, key) = mounted(&world.get(resource, name));
-        assert!(
-            accepts(&world, login, &secret(&world, &name, &key)),
-            "{login}"
-        );
-        let rules = policy(&world);
-        assert!(
-            !rules.allows_topic(login, Write, "orders")
-                && !rules.allows_topic(login, Read, "other"),
-            "{login}"
-        );
-    }
-    assert!(policy(&world).allows_topic("restore:r", Write, "again"));
-    assert_eq!(world.phase(CONNECTS, "p"), "Ready");
-
-    world.sim.behave_image("operator:test", Behaviour::Ends);
-    world.delete("jobs.batch", "rivven-restore-r");
-    world.delete(BACKUPS, "b");
-    world.delete(CONNECTS, "p");
-    world.settle().await.unwrap();
-    assert_eq!(world.phase(RESTORES, "r"), "Ready");
-    assert_eq!(
-        policy(&world).users.keys().collect::<Vec<_>>(),
-        ["rivven:operator"]
-    );
-    assert!(world.get("secrets", "rivven-x-access")["data"]["backup.b"].is_null());
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_connectors_of_a_team_use_only_its_names_and_what_others_grant_it() {
     let world = secured(&json!({})).await;
     world.apply(topic("shared", "user:connect:team.p", "Read"));
@@ -109,4 +59,59 @@ async fn the_connectors_of_a_team_use_only_its_names_and_what_others_grant_it() 
     assert!(!world.fleet.topics().contains_key("future"));
     assert!(!world.fleet.flushed_offsets("team.own", "team.a").is_empty());
     assert!(world.fleet.flushed_offsets("billing", "team.a").is_empty());
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pods_start_after_the_proxy_has_their_login_which_ends_with_their_object() {
+        let world = secured(&json!({})).await;
+        freeze(&world, true);
+        let topics = json!({ "include": ["orders"] });
+        world.apply(backup(&json!({ "topics": topics })));
+        world.apply(restore(
+            &json!({ "topics": topics, "rename": { "orders": "again" } }),
+        ));
+        world.apply(connect(&json!({ "sinks": [sink("log", "orders", "log")] })));
+        world.pass(10).await;
+        assert!(world.list("jobs.batch").is_empty() && world.list("deployments.apps").is_empty());
+        for (resource, name) in [(BACKUPS, "b"), (RESTORES, "r"), (CONNECTS, "p")] {
+            assert_message(&world.status(resource, name), "has not confirmed the login");
+        }
+        freeze(&world, false);
+        world.pass(30).await;
+        for (resource, name, login) in [
+            ("jobs.batch", "rivven-backup-b", "backup:b"),
+            ("jobs.batch", "rivven-restore-r", "restore:r"),
+            ("deployments.apps", "rivven-connect-p", "connect:default.p"),
+        ] {
+            let (name, key) = mounted(&world.get(resource, name));
+            assert!(
+                accepts(&world, login, &secret(&world, &name, &key)),
+                "{login}"
+            );
+            let rules = policy(&world);
+            assert!(
+                !rules.allows_topic(login, Write, "orders")
+                    && !rules.allows_topic(login, Read, "other"),
+                "{login}"
+            );
+        }
+        assert!(policy(&world).allows_topic("restore:r", Write, "again"));
+        assert_eq!(world.phase(CONNECTS, "p"), "Ready");
+
+        world.sim.behave_image("operator:test", Behaviour::Ends);
+        world.delete("jobs.batch", "rivven-restore-r");
+        world.delete(BACKUPS, "b");
+        world.delete(CONNECTS, "p");
+        world.settle().await.unwrap();
+        assert_eq!(world.phase(RESTORES, "r"), "Ready");
+        assert_eq!(
+            policy(&world).users.keys().collect::<Vec<_>>(),
+            ["rivven:operator"]
+        );
+        assert!(world.get("secrets", "rivven-x-access")["data"]["backup.b"].is_null());
+    }
 }

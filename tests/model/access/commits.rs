@@ -69,32 +69,6 @@ async fn the_network_opens_only_with_the_logins_and_a_rollback_keeps_the_narrowe
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_logins_is_reported_and_can_be_reverted_until_it_is_confirmed() {
-    let world = secured(&json!({})).await;
-    change(&world, &json!({ "auth": null }));
-    reports(&world, "LoginsEnded").await;
-    assert_message(&status(&world), "anybody");
-    assert_eq!(world.warnings("LoginsEnded"), 1);
-    change(&world, &auth(&json!({})));
-    reports(&world, "AsWanted").await;
-    assert!(has_logins(&world));
-
-    change(&world, &json!({ "auth": null }));
-    reports(&world, "LoginsEnded").await;
-    let advice = text(&condition(&status(&world), "LoginsKept")["message"]);
-    let id = advice
-        .split_once("confirm-open=")
-        .unwrap()
-        .1
-        .split('.')
-        .next();
-    world.annotate(CLUSTERS, "x", "rivven.io/confirm-open", id);
-    reports(&world, "AsWanted").await;
-    change(&world, &auth(&json!({})));
-    reports(&world, "InvalidSpec").await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_revert_applies_although_the_volume_cannot_shrink() {
     let world = running().await;
     let commit =
@@ -110,33 +84,6 @@ async fn a_revert_applies_although_the_volume_cannot_shrink() {
             .contains("debug")
     );
     assert_eq!(status(&world)["storage"], "2Gi");
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_rollback_returns_to_a_pruned_secret_or_stays_with_a_pod_that_does_not_start() {
-    for is_pruned in [true, false] {
-        let world = running().await;
-        let commit = |name, level| {
-            world.secret(name, &[("k", "v")]);
-            let env = json!([{ "name": "NOTE", "valueFrom": { "secretKeyRef": { "name": name, "key": "k" } } }]);
-            json!({ "env": env, "config": { "logLevel": level } })
-        };
-        changed(&world, commit("note-1", "info")).await;
-        with_debug_log(&world, Behaviour::Creating);
-        changed(&world, commit("note-2", "debug")).await;
-        world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
-        if is_pruned {
-            world.delete("secrets", "note-1");
-        }
-        miss_deadline(&world).await;
-        assert_eq!(
-            world.list(SETS)[0]["spec"].to_string().contains("note-2"),
-            is_pruned
-        );
-        with_debug_log(&world, Behaviour::Ok);
-        miss_deadline(&world).await;
-        assert_phase(&status(&world), "Ready", "AsWanted");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,42 +132,6 @@ async fn a_removed_password_is_rotated_and_a_restored_one_is_adopted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_sink_of_another_team_learns_nothing_from_retention() {
-    let mut world = secured(&json!({})).await;
-    world.resync = Duration::from_secs(8);
-    world.restart();
-    change(
-        &world,
-        &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
-    );
-    let sink = |topic| {
-        of_team(connect(
-            &json!({ "sinks": [{ "name": "s", "connector": "stdout", "topics": ["team.own", topic], "consumerGroup": "team.g" }] }),
-        ))
-    };
-    for topic in ["payroll", "team.own"] {
-        world.apply(topic_of_x(
-            topic,
-            &json!({ "config": { "retentionMs": 3_600_000 } }),
-        ));
-    }
-    world.apply_and_settle(sink("team.*")).await;
-    world.apply_and_settle(sink("*")).await;
-    for topic in ["payroll", "team.own"] {
-        world.fleet.publish(topic, 0, 5, None);
-    }
-    world.fleet.commit("team.g", "team.own", 0, 1);
-    world.sim.advance(Duration::from_hours(2));
-    world.pass(50).await;
-    assert!(world.fleet.read("payroll", 0).0.is_empty());
-    let seen = world.sim.get(CONNECTS, "team", "p").unwrap().to_string();
-    assert!(
-        seen.contains("rivven.io/undelivered") && !seen.contains("payroll"),
-        "{seen}"
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn backups_and_restores_quote_the_quota_that_refuses_their_pods() {
     let world = running().await;
     world.sim.behave_image(
@@ -236,5 +147,99 @@ async fn backups_and_restores_quote_the_quota_that_refuses_their_pods() {
     ] {
         assert_phase(&status, "Degraded", "PodRefused");
         assert_message(&status, "must specify limits.cpu");
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_logins_is_reported_and_can_be_reverted_until_it_is_confirmed() {
+        let world = secured(&json!({})).await;
+        change(&world, &json!({ "auth": null }));
+        reports(&world, "LoginsEnded").await;
+        assert_message(&status(&world), "anybody");
+        assert_eq!(world.warnings("LoginsEnded"), 1);
+        change(&world, &auth(&json!({})));
+        reports(&world, "AsWanted").await;
+        assert!(has_logins(&world));
+
+        change(&world, &json!({ "auth": null }));
+        reports(&world, "LoginsEnded").await;
+        let advice = text(&condition(&status(&world), "LoginsKept")["message"]);
+        let id = advice
+            .split_once("confirm-open=")
+            .unwrap()
+            .1
+            .split('.')
+            .next();
+        world.annotate(CLUSTERS, "x", "rivven.io/confirm-open", id);
+        reports(&world, "AsWanted").await;
+        change(&world, &auth(&json!({})));
+        reports(&world, "InvalidSpec").await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_rollback_returns_to_a_pruned_secret_or_stays_with_a_pod_that_does_not_start() {
+        for is_pruned in [true, false] {
+            let world = running().await;
+            let commit = |name, level| {
+                world.secret(name, &[("k", "v")]);
+                let env = json!([{ "name": "NOTE", "valueFrom": { "secretKeyRef": { "name": name, "key": "k" } } }]);
+                json!({ "env": env, "config": { "logLevel": level } })
+            };
+            changed(&world, commit("note-1", "info")).await;
+            with_debug_log(&world, Behaviour::Creating);
+            changed(&world, commit("note-2", "debug")).await;
+            world.sim.behave_pod("rivven-x-0", Behaviour::Creating);
+            if is_pruned {
+                world.delete("secrets", "note-1");
+            }
+            miss_deadline(&world).await;
+            assert_eq!(
+                world.list(SETS)[0]["spec"].to_string().contains("note-2"),
+                is_pruned
+            );
+            with_debug_log(&world, Behaviour::Ok);
+            miss_deadline(&world).await;
+            assert_phase(&status(&world), "Ready", "AsWanted");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_sink_of_another_team_learns_nothing_from_retention() {
+        let mut world = secured(&json!({})).await;
+        world.resync = Duration::from_secs(8);
+        world.restart();
+        change(
+            &world,
+            &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
+        );
+        let sink = |topic| {
+            of_team(connect(
+                &json!({ "sinks": [{ "name": "s", "connector": "stdout", "topics": ["team.own", topic], "consumerGroup": "team.g" }] }),
+            ))
+        };
+        for topic in ["payroll", "team.own"] {
+            world.apply(topic_of_x(
+                topic,
+                &json!({ "config": { "retentionMs": 3_600_000 } }),
+            ));
+        }
+        world.apply_and_settle(sink("team.*")).await;
+        world.apply_and_settle(sink("*")).await;
+        for topic in ["payroll", "team.own"] {
+            world.fleet.publish(topic, 0, 5, None);
+        }
+        world.fleet.commit("team.g", "team.own", 0, 1);
+        world.sim.advance(Duration::from_hours(2));
+        world.pass(50).await;
+        assert!(world.fleet.read("payroll", 0).0.is_empty());
+        let seen = world.sim.get(CONNECTS, "team", "p").unwrap().to_string();
+        assert!(
+            seen.contains("rivven.io/undelivered") && !seen.contains("payroll"),
+            "{seen}"
+        );
     }
 }

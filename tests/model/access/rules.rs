@@ -214,22 +214,6 @@ async fn a_team_gets_rights_only_on_the_names_that_the_cluster_gives_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_team_with_too_many_rules_displaces_only_its_own() {
-    let world = secured(&json!({})).await;
-    let acl = |n| json!({ "principal": format!("user:{n:0250}"), "operations": ["All"] });
-    let spec = json!({ "acls": (0..100).map(acl).collect::<Vec<_>>() });
-    for number in 10..46 {
-        world.apply(of_team(topic_of_x(&format!("team.{number}"), &spec)));
-    }
-    world.apply_and_settle(topic_of_x("orders", &spec)).await;
-    assert_condition(&applied(&world, "orders"), "True", "AsWanted");
-    let last = condition(&team_status(&world, TOPICS, "team.45"), "AclsApplied");
-    assert_condition(&last, "False", "TooManyAcls");
-    assert_message(&condition(&status(&world), "AccessApplied"), "exceed 1 MiB");
-    assert!(super::secret(&world, "rivven-x-access", "access.json").len() < 1 << 20);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_unreadable_namespace_keeps_its_logins_and_rules() {
     let mut world = secured(&json!({})).await;
     world.apply(of_team(topic("team.own", "user:team.app", "Read")));
@@ -247,4 +231,25 @@ async fn an_unreadable_namespace_keeps_its_logins_and_rules() {
         &condition(&status(&world), "AccessApplied"),
         "namespace team",
     );
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_team_with_too_many_rules_displaces_only_its_own() {
+        let world = secured(&json!({})).await;
+        let acl = |n| json!({ "principal": format!("user:{n:0250}"), "operations": ["All"] });
+        let spec = json!({ "acls": (0..100).map(acl).collect::<Vec<_>>() });
+        for number in 10..46 {
+            world.apply(of_team(topic_of_x(&format!("team.{number}"), &spec)));
+        }
+        world.apply_and_settle(topic_of_x("orders", &spec)).await;
+        assert_condition(&applied(&world, "orders"), "True", "AsWanted");
+        let last = condition(&team_status(&world, TOPICS, "team.45"), "AclsApplied");
+        assert_condition(&last, "False", "TooManyAcls");
+        assert_message(&condition(&status(&world), "AccessApplied"), "exceed 1 MiB");
+        assert!(crate::access::secret(&world, "rivven-x-access", "access.json").len() < 1 << 20);
+    }
 }

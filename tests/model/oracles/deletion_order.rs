@@ -94,41 +94,6 @@ fn orders() -> Vec<Vec<usize>> {
     orders
 }
 
-#[tokio::test(start_paused = true)]
-async fn deletion_completes_in_every_order() {
-    let all: Vec<(Vec<usize>, bool)> = orders()
-        .into_iter()
-        .flat_map(|o| [(o.clone(), false), (o, true)])
-        .collect();
-    let (total, mut plans, mut longest) = (all.len(), 0, 0);
-    for (index, (order, down)) in all.into_iter().enumerate().step_by(stride()) {
-        let pause = (index / stride()) % 3 * 4;
-        let what = format!("{order:?}, broker down: {down}, {pause} s apart");
-        let world = serving(1).await;
-        world.fleet.down(down);
-        for thing in order {
-            let (resource, home, name) = THINGS[thing];
-            if is_there(&world.sim, &THINGS[thing]) {
-                world.sim.delete(resource, home, name, &json!({})).unwrap();
-            }
-            world.pass(pause as u64).await;
-        }
-        let mut seconds = 0;
-        while !left(&world.sim).is_empty() {
-            assert!(
-                seconds < 900,
-                "{what}: still there after {seconds} s: {:?}",
-                left(&world.sim)
-            );
-            world.pass(1).await;
-            seconds += 1;
-        }
-        longest = longest.max(seconds);
-        plans += 1;
-    }
-    println!("deletion, oracle 16: plans: {plans} of {total}, longest: {longest} s");
-}
-
 /// After a downgrade of the operator, a spec can have values that this release cannot parse.
 #[tokio::test(start_paused = true)]
 async fn malformed_objects_can_be_deleted_and_volumes_are_kept() {
@@ -169,4 +134,44 @@ async fn malformed_objects_can_be_deleted_and_volumes_are_kept() {
         (world.list("pods").len(), world.list(CLAIMS).len()),
         (0, claims)
     );
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn deletion_completes_in_every_order() {
+        let all: Vec<(Vec<usize>, bool)> = orders()
+            .into_iter()
+            .flat_map(|o| [(o.clone(), false), (o, true)])
+            .collect();
+        let (total, mut plans, mut longest) = (all.len(), 0, 0);
+        for (index, (order, down)) in all.into_iter().enumerate().step_by(stride()) {
+            let pause = (index / stride()) % 3 * 4;
+            let what = format!("{order:?}, broker down: {down}, {pause} s apart");
+            let world = serving(1).await;
+            world.fleet.down(down);
+            for thing in order {
+                let (resource, home, name) = THINGS[thing];
+                if is_there(&world.sim, &THINGS[thing]) {
+                    world.sim.delete(resource, home, name, &json!({})).unwrap();
+                }
+                world.pass(pause as u64).await;
+            }
+            let mut seconds = 0;
+            while !left(&world.sim).is_empty() {
+                assert!(
+                    seconds < 900,
+                    "{what}: still there after {seconds} s: {:?}",
+                    left(&world.sim)
+                );
+                world.pass(1).await;
+                seconds += 1;
+            }
+            longest = longest.max(seconds);
+            plans += 1;
+        }
+        println!("deletion, oracle 16: plans: {plans} of {total}, longest: {longest} s");
+    }
 }

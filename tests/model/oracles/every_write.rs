@@ -193,33 +193,6 @@ async fn same_end(
     run
 }
 
-#[tokio::test(start_paused = true)]
-async fn crash_at_any_write_converges_to_the_same_state() {
-    let mut plans = 0;
-    for scenario in &SCENARIOS {
-        let began = std::time::Instant::now();
-        let reference = play(scenario, |_| {}).await.unwrap();
-        let writes = reference.log.writes();
-        println!(
-            "{}: {} writes, {:?}",
-            scenario.name,
-            writes.0.len(),
-            began.elapsed()
-        );
-        for nth in cases(1..=writes.0.len() as u64) {
-            for fault in [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply] {
-                same_end(scenario, &reference, &format!("{fault:?} at {nth}"), |s| {
-                    s.on_write(nth, fault);
-                })
-                .await;
-                plans += 1;
-            }
-        }
-    }
-    println!("a released broker, oracle 1: plans: {plans}");
-    assert_enough(plans, 100);
-}
-
 /// Injects one fault at each of about `most` writes, cycling through the faults. Then injects every fault
 /// at each broker call. The short level runs a sample of both.
 async fn cut(operation: &Operation, most: u64) {
@@ -259,15 +232,47 @@ async fn cut(operation: &Operation, most: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connects_converge_after_a_crash_at_any_write_or_call() {
-    for operation in &CONNECTS_CHANGE {
+async fn topics_converge_after_a_crash_at_any_write_or_call() {
+    for operation in &TOPICS_CHANGE {
         cut(operation, u64::MAX).await;
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn topics_converge_after_a_crash_at_any_write_or_call() {
-    for operation in &TOPICS_CHANGE {
-        cut(operation, u64::MAX).await;
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn crash_at_any_write_converges_to_the_same_state() {
+        let mut plans = 0;
+        for scenario in &SCENARIOS {
+            let began = std::time::Instant::now();
+            let reference = play(scenario, |_| {}).await.unwrap();
+            let writes = reference.log.writes();
+            println!(
+                "{}: {} writes, {:?}",
+                scenario.name,
+                writes.0.len(),
+                began.elapsed()
+            );
+            for nth in cases(1..=writes.0.len() as u64) {
+                for fault in [Fault::CutBefore, Fault::CutAfter, Fault::LoseReply] {
+                    same_end(scenario, &reference, &format!("{fault:?} at {nth}"), |s| {
+                        s.on_write(nth, fault);
+                    })
+                    .await;
+                    plans += 1;
+                }
+            }
+        }
+        println!("a released broker, oracle 1: plans: {plans}");
+        assert_enough(plans, 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connects_converge_after_a_crash_at_any_write_or_call() {
+        for operation in &CONNECTS_CHANGE {
+            cut(operation, u64::MAX).await;
+        }
     }
 }

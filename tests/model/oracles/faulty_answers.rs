@@ -38,40 +38,45 @@ async fn faulty<B: Stocked>(operation: &Operation, most: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rollout_converges_after_api_errors() {
-    faulty::<Clustered>(&CLUSTERED[0], 5).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn scaling_out_converges_after_api_errors() {
-    faulty::<Clustered>(&CLUSTERED[1], 5).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn scaling_in_converges_after_api_errors() {
-    faulty::<Clustered>(&CLUSTERED[2], 5).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn volume_expansion_converges_after_api_errors() {
-    faulty::<Clustered>(&CLUSTERED[3], 5).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_deletion_completes_after_api_errors() {
     faulty::<Clustered>(&CLUSTERED[4], 5).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_released_broker_converges_after_an_api_error_at_any_request() {
-    for operation in &ALONE {
-        faulty::<Fleet>(operation, u64::MAX).await;
-    }
-}
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn connects_and_topics_converge_after_api_errors() {
-    for operation in CONNECTS_CHANGE.iter().chain(&TOPICS_CHANGE) {
-        faulty::<Fleet>(operation, 10).await;
+    #[tokio::test(start_paused = true)]
+    async fn a_rollout_converges_after_api_errors() {
+        faulty::<Clustered>(&CLUSTERED[0], 5).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_out_converges_after_api_errors() {
+        faulty::<Clustered>(&CLUSTERED[1], 5).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_in_converges_after_api_errors() {
+        faulty::<Clustered>(&CLUSTERED[2], 5).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn volume_expansion_converges_after_api_errors() {
+        faulty::<Clustered>(&CLUSTERED[3], 5).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_released_broker_converges_after_an_api_error_at_any_request() {
+        for operation in &ALONE {
+            faulty::<Fleet>(operation, u64::MAX).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connects_and_topics_converge_after_api_errors() {
+        for operation in CONNECTS_CHANGE.iter().chain(&TOPICS_CHANGE) {
+            faulty::<Fleet>(operation, 10).await;
+        }
     }
 }

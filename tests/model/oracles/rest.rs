@@ -230,40 +230,6 @@ async fn rests<B: Stocked>(operation: &Operation) {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn operator_idles_and_repairs_drift_after_a_rollout_or_volume_expansion() {
-    rests::<Clustered>(&CLUSTERED[0]).await;
-    rests::<Clustered>(&CLUSTERED[3]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn operator_idles_and_repairs_drift_after_scaling_or_deletion() {
-    for operation in [&CLUSTERED[1], &CLUSTERED[2], &CLUSTERED[4]] {
-        rests::<Clustered>(operation).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn operator_idles_and_repairs_drift_with_a_released_broker() {
-    for operation in &ALONE {
-        rests::<Fleet>(operation).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn operator_idles_and_repairs_drift_of_connects() {
-    for operation in &CONNECTS_CHANGE[1..] {
-        rests::<Fleet>(operation).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn operator_idles_and_repairs_drift_of_topics() {
-    for operation in &TOPICS_CHANGE {
-        rests::<Fleet>(operation).await;
-    }
-}
-
 async fn in_any_order<B: Stocked>(operation: &Operation, orders: u32) {
     let first = seed(orders);
     let reference: Played<B> = operation.play(first, |_, _| {}).await.unwrap();
@@ -282,19 +248,6 @@ async fn in_any_order<B: Stocked>(operation: &Operation, orders: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_order_of_the_controllers_does_not_affect_the_final_state() {
-    for operation in &CLUSTERED {
-        in_any_order::<Clustered>(operation, 1).await;
-    }
-    for operation in &ALONE {
-        in_any_order::<Fleet>(operation, 8).await;
-    }
-    for operation in CONNECTS_CHANGE.iter().chain(&TOPICS_CHANGE) {
-        in_any_order::<Fleet>(operation, 3).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn volume_expansion_and_deletion_make_no_mutating_broker_call() {
     for operation in &CLUSTERED[3..] {
         let calls = operation
@@ -310,5 +263,57 @@ async fn volume_expansion_and_deletion_make_no_mutating_broker_call() {
             calls, 0,
             "each is to be cut and lost in turn, as in tests/model/scaling.rs"
         );
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn operator_idles_and_repairs_drift_after_a_rollout_or_volume_expansion() {
+        rests::<Clustered>(&CLUSTERED[0]).await;
+        rests::<Clustered>(&CLUSTERED[3]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn operator_idles_and_repairs_drift_after_scaling_or_deletion() {
+        for operation in [&CLUSTERED[1], &CLUSTERED[2], &CLUSTERED[4]] {
+            rests::<Clustered>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn operator_idles_and_repairs_drift_with_a_released_broker() {
+        for operation in &ALONE {
+            rests::<Fleet>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn operator_idles_and_repairs_drift_of_connects() {
+        for operation in &CONNECTS_CHANGE[1..] {
+            rests::<Fleet>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn operator_idles_and_repairs_drift_of_topics() {
+        for operation in &TOPICS_CHANGE {
+            rests::<Fleet>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_order_of_the_controllers_does_not_affect_the_final_state() {
+        for operation in &CLUSTERED {
+            in_any_order::<Clustered>(operation, 1).await;
+        }
+        for operation in &ALONE {
+            in_any_order::<Fleet>(operation, 8).await;
+        }
+        for operation in CONNECTS_CHANGE.iter().chain(&TOPICS_CHANGE) {
+            in_any_order::<Fleet>(operation, 3).await;
+        }
     }
 }

@@ -13,7 +13,6 @@
 //! | `http`, `patch`, `watch`, `evict` | the HTTP API |
 //! | `log`, `faults` | the request log, and fault injection |
 //! | `controllers` | `StatefulSet` and `Job` controllers, scheduler, kubelet, volumes, garbage collector, … as plain functions |
-//! | `conformance` | checks that hold here and on a real API server |
 //!
 //! ```no_run
 //! # async fn example() -> anyhow::Result<()> {
@@ -45,7 +44,6 @@
     reason = "test support: a broken assumption shall end the test where it is broken"
 )]
 
-pub mod conformance;
 mod controllers;
 mod defaults;
 mod evict;

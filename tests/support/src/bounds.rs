@@ -1,7 +1,7 @@
 //! Bounds on times, rates and memory sizes.
 //!
-//! A tight bound holds only on an idle machine, so it applies only with `RIVVEN_EXACT_BOUNDS`. List each
-//! test that has one in `xtask/src/test/benchmarks.txt`. For a mere deadline, use [`crate::wait`].
+//! A tight bound holds only on an idle machine, so it applies only with `RIVVEN_EXACT_BOUNDS`. Put each
+//! test that has one into a module named `benchmark`. For a mere deadline, use [`crate::wait`].
 
 /// Returns true if the test runs as a benchmark: alone, and with the release build of the operator.
 pub fn are_exact() -> bool {

@@ -1,4 +1,4 @@
-//! The seed of randomized tests.
+//! The seed of randomized tests, and their number of cases.
 
 /// Prints and returns the seed of a test's random cases. It is fixed, so that the same code gives the
 /// same result; `cargo xtask fuzz` sets other seeds.
@@ -10,4 +10,9 @@ pub fn seed(cases: u32) -> u64 {
     });
     println!("random cases: {cases}, PROPTEST_RNG_SEED={seed}");
     seed.into()
+}
+
+/// Returns how many of `all` random cases run: a fifth, or all of them if `RIVVEN_LONG` is set.
+pub fn sample(all: u32) -> u32 {
+    std::env::var_os("RIVVEN_LONG").map_or(all / 5, |_| all)
 }

@@ -53,8 +53,8 @@ impl Machine {
             controllers: controllers(),
             programs: programs.into_iter().filter(runs).collect(),
             go_version: output("go", ["env", "GOVERSION"]),
-            needs_compilers: xtask_preflight::prebuilt_programs().is_none(),
-            cache: xtask_preflight::cache().map(Cache::read),
+            needs_compilers: crate::prebuilt_programs().is_none(),
+            cache: crate::cache().map(Cache::read),
         }
     }
 }
@@ -71,7 +71,7 @@ impl Cache {
         Self {
             file_system: row.next().unwrap_or_default().to_owned(),
             free_bytes: row.next().and_then(|bytes| bytes.parse().ok()),
-            has_builds: path.join("build").exists(),
+            has_builds: path.join("broker").exists(),
             path,
         }
     }

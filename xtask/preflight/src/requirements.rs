@@ -26,31 +26,41 @@ const CAPABILITIES: u64 = 1 << 12 | 1 << 21;
 const MAX_CACHE_PATH: usize = 60;
 const OTHER_CACHE: &str = "export XDG_CACHE_HOME=/var/cache    # or another folder on ext4 or XFS";
 const OTHER_MACHINE: &str =
-    "cargo test    # needs no cluster; or use a virtual machine with Debian";
+    "cargo xtask demo && cargo test    # these need neither root nor Debian";
 
 /// The tasks that start a local Kubernetes, grouped by what they need.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Task {
+pub enum Task {
+    /// The demo whose pods are processes.
+    DemoWithoutRoot,
+    /// The demo with containers.
     Demo,
+    /// The tests with servers and Kubernetes.
     Test,
 }
 
 impl Task {
     /// Returns `None` if these arguments of `cargo xtask` need no check.
-    pub(crate) fn of(args: &[&str]) -> Option<Self> {
+    pub fn of(args: &[&str]) -> Option<Self> {
         if args
             .iter()
             .any(|arg| ["help", "--help", "-h"].contains(arg))
         {
             return None;
         }
+        let needs_containers = |arg: &&str| *arg == "--pipeline" || arg.ends_with("containers");
         match args {
             ["--kubernetes", _, rest @ ..] => Self::of(rest),
             [option, rest @ ..] if option.starts_with('-') => Self::of(rest),
             ["up", rest @ ..] if rest.contains(&"test") || rest.contains(&"--name=test") => {
                 Some(Self::Test)
             }
+            ["demo", rest @ ..] if !rest.iter().any(needs_containers) => {
+                Some(Self::DemoWithoutRoot)
+            }
             ["demo" | "up", ..] => Some(Self::Demo),
+            // What a single test needs is checked when it has been found.
+            ["test", first, ..] if *first == "--list" || !first.starts_with('-') => None,
             ["test" | "e2e" | "many" | "soak" | "measure", ..] => Some(Self::Test),
             _ => None,
         }
@@ -58,7 +68,7 @@ impl Task {
 
     const fn cluster(self) -> &'static str {
         match self {
-            Self::Demo => "demo",
+            Self::DemoWithoutRoot | Self::Demo => "demo",
             Self::Test => "test",
         }
     }
@@ -66,6 +76,7 @@ impl Task {
     /// The available memory, and the free disk space with empty caches, in GiB.
     const fn memory_and_disk(self) -> (u64, u64) {
         match self {
+            Self::DemoWithoutRoot => (3, 6),
             Self::Demo => (5, 12),
             Self::Test => (8, 25),
         }
@@ -94,6 +105,15 @@ impl Problems {
 /// Returns everything that keeps the task from running. A fact that is unknown is not a problem.
 pub(crate) fn check(task: Task, machine: &Machine) -> Vec<Problem> {
     let mut problems = Problems::default();
+    if task == Task::DemoWithoutRoot {
+        if !machine.platform.starts_with("linux ") {
+            problems.add("The demo needs Linux.", "cargo test    # needs no cluster");
+        }
+        toolchains(task, machine, &mut problems);
+        memory(task, machine, &mut problems);
+        disk(task, machine, &mut problems);
+        return problems.0;
+    }
     if machine.platform != "linux x86_64" || !machine.programs.contains(&"apt-get") {
         problems.add(
             "The local Kubernetes needs Debian or Ubuntu on x86-64.",
@@ -102,13 +122,11 @@ pub(crate) fn check(task: Task, machine: &Machine) -> Vec<Problem> {
         return problems.0;
     }
     user(machine, &mut problems);
-    if machine.needs_compilers {
-        toolchains(task, machine, &mut problems);
-    }
+    toolchains(task, machine, &mut problems);
     kernel(machine, &mut problems);
     memory(task, machine, &mut problems);
     disk(task, machine, &mut problems);
-    let subnet = xtask_preflight::subnet(task.cluster());
+    let subnet = crate::subnet(task.cluster());
     network(task, &subnet, &machine.routes, &mut problems);
     problems.0
 }
@@ -136,6 +154,9 @@ fn user(machine: &Machine, problems: &mut Problems) {
 }
 
 fn toolchains(task: Task, machine: &Machine, problems: &mut Problems) {
+    if !machine.needs_compilers {
+        return;
+    }
     let has = |program| machine.programs.contains(&program);
     if task == Task::Test && !(has("clippy-driver") && has("rustfmt")) {
         problems.add(
@@ -148,10 +169,9 @@ fn toolchains(task: Task, machine: &Machine, problems: &mut Problems) {
         .split(|c: char| !c.is_ascii_digit())
         .filter_map(|number| number.parse().ok())
         .nth(1);
-    // micromamba installs all of the demo's Go programs, but not the tests' cert-manager.
-    if minor < Some(GO) && (task == Task::Test || !has("micromamba")) {
+    if minor < Some(GO) && !has("micromamba") {
         problems.add(
-            format!("Go 1.{GO} or newer is not on the PATH."),
+            format!("Neither micromamba nor Go 1.{GO} is on the PATH. The first installs Kubernetes in seconds, and the second compiles it."),
             format!(r#"mkdir -p ~/go1.{GO} && wget -O- https://go.dev/dl/go1.{GO}.0.linux-amd64.tar.gz | tar -xzC ~/go1.{GO} && export PATH="$HOME/go1.{GO}/go/bin:$PATH""#),
         );
     }
@@ -221,6 +241,9 @@ fn disk(task: Task, machine: &Machine, problems: &mut Problems) {
             ),
             "export XDG_CACHE_HOME=FOLDER    # on a disk with more space",
         );
+    }
+    if task == Task::DemoWithoutRoot {
+        return;
     }
     if ["overlay", "nfs", "nfs4", "ecryptfs", "9p"].contains(&cache.file_system.as_str()) {
         problems.add(

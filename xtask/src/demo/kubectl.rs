@@ -5,6 +5,7 @@ use std::process::{Child, Stdio};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result};
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::paths;
@@ -26,6 +27,26 @@ pub(super) fn apply<const N: usize>(file: &str, objects: [&str; N]) -> Result<()
 pub(super) fn wait(object: &str, holds: &str) -> Result<()> {
     let holds = format!("--for=jsonpath={holds}");
     kubectl(&["wait", object, &holds, "--timeout=10m"]).map(drop)
+}
+
+/// Changes the spec, and waits until the change is complete.
+pub(super) fn change(object: &str, what: &str, spec: &Value) -> Result<()> {
+    println!("==> {what}: {spec}");
+    let patch = json!({ "spec": spec }).to_string();
+    let generation = "--output=jsonpath={.metadata.generation}";
+    let generation = kubectl(&[
+        "patch",
+        object,
+        "--type=merge",
+        "--patch",
+        &patch,
+        generation,
+    ])?;
+    wait(
+        object,
+        &format!("{{.status.observedGeneration}}={}", generation.trim()),
+    )?;
+    wait(object, "{.status.reason}=AsWanted")
 }
 
 /// Runs `kubectl get -w` until dropped, and prints each line that differs from the previous line.

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::kubectl::{CLUSTER, Watch, apply, kubectl, wait};
+use super::kubectl::{CLUSTER, Watch, apply, change, kubectl, wait};
 use crate::{checkout, images};
 
 /// A cluster of three test brokers, because no released broker can form a cluster.
@@ -30,7 +30,7 @@ pub(super) fn run() -> Result<()> {
         (images::test_broker(), "rivvend", "/app"),
         (images::load_generator(), "load", "/load"),
     ] {
-        CLUSTER.load(&image, &[(&checkout::built(program)?, place)])?;
+        CLUSTER.load(&image, &[(&checkout::path(program), place)])?;
     }
     // Delete the producer and the cluster that an interrupted demo may have left.
     kubectl(&[
@@ -55,11 +55,16 @@ pub(super) fn run() -> Result<()> {
     println!("==> a producer writes to topic payments");
 
     change(
+        OBJECT,
         "a changed setting restarts one broker at a time",
         &json!({ "config": { "logLevel": "debug" } }),
     )?;
-    change("a fourth broker joins", &json!({ "replicas": 4 }))?;
-    change("the volumes grow", &json!({ "storage": { "size": "2Gi" } }))?;
+    change(OBJECT, "a fourth broker joins", &json!({ "replicas": 4 }))?;
+    change(
+        OBJECT,
+        "the volumes grow",
+        &json!({ "storage": { "size": "2Gi" } }),
+    )?;
     println!("==> {KILLED} is killed (SIGKILL)");
     CLUSTER.kill(KILLED, "SIGKILL")?;
     wait(OBJECT, "{.status.phase}=Degraded")?;
@@ -83,26 +88,6 @@ pub(super) fn run() -> Result<()> {
         ensure!(was_shown, "the cluster was never {phase}");
     }
     Ok(())
-}
-
-/// Changes the spec, and waits until the change is complete.
-fn change(what: &str, spec: &Value) -> Result<()> {
-    println!("==> {what}: {spec}");
-    let patch = json!({ "spec": spec }).to_string();
-    let generation = "--output=jsonpath={.metadata.generation}";
-    let generation = kubectl(&[
-        "patch",
-        OBJECT,
-        "--type=merge",
-        "--patch",
-        &patch,
-        generation,
-    ])?;
-    wait(
-        OBJECT,
-        &format!("{{.status.observedGeneration}}={}", generation.trim()),
-    )?;
-    wait(OBJECT, "{.status.reason}=AsWanted")
 }
 
 /// Stops the producer, which then reads all of its records back.

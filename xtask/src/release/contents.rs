@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
+use crate::checkout::TARGET;
 use crate::paths;
 use crate::shell::program;
-use crate::tools::TARGET;
 
 /// Returns cargo's description of all crates and their dependencies.
 pub(super) fn metadata() -> Result<Value> {

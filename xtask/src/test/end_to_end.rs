@@ -1,142 +1,92 @@
-//! The end-to-end tests. They run on a local Kubernetes that stays up for the next run.
+//! The end-to-end tests, and the other tasks that use the tests' Kubernetes.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::ValueEnum;
 
-use super::level;
-use super::tally::{Show, Tally, count, with_test_output};
-use crate::checkout::{self, Test};
+use super::mode::{EXACT_BOUNDS, Mode};
+use super::programs::{self, Needs, Program, is_in_module, is_long};
+use super::tally::Tally;
 use crate::cluster::Cluster;
 use crate::kubernetes::Release;
-use crate::shell::{Run, program, propagate_panic};
-use crate::{images, paths, tools};
+use crate::shell::{Run, both, program};
+use crate::{checkout, debian, images, paths, tools};
 
-/// The package that needs Kubernetes.
-pub(super) const E2E: &str = "tests/e2e";
 pub(super) const CLUSTER: Cluster = Cluster::Test;
-/// The tests that run alone, because they measure, count requests or change the nodes.
-const ALONE: &str = "alone::";
-/// How many of the remaining tests run concurrently. They spend most of their time waiting.
-const SIDE_BY_SIDE: usize = 8;
-/// The modules whose tests take minutes. They start first, to shorten the whole run.
-const LONG: [&str; 10] = [
-    INSTALLATION,
-    SOAK,
-    "life::",
-    "tls_proxy::",
-    "rebuild::",
-    "pipeline::",
-    "storage::",
-    "one_broker::",
-    "monitoring::",
-    "certificates::",
-];
-/// The module of the test that [`soak`] runs with more records.
-const SOAK: &str = "soak::";
-const INSTALLATION: &str = "installation::";
+/// The programs that the short tests run, besides those of the operator's image.
+pub(super) const PROGRAMS: [&str; 2] = ["rivvend", "kubectl-rivven"];
+/// The module of the tests that run one at a time, because they measure, count requests or change the nodes.
+pub(super) const ALONE: &str = "alone";
 /// The module whose clients are outside the cluster's network.
-const FROM_OUTSIDE: &str = "external::";
-/// The modules that need connect workers, which take long to build.
-const WITH_WORKERS: [&str; 6] = [
-    INSTALLATION,
-    "access::",
-    "connect::",
-    "tls_proxy::",
-    "pipeline::",
-    "postgres::",
-];
-/// The module that makes nodes fail. It needs a bucket and a database.
-const ON_NODES: &str = "alone::nodes::";
-/// The module that needs network policies to be enforced.
-const WITH_NETWORK_POLICIES: &str = "alone::network_policies::";
+const FROM_OUTSIDE: &str = "external";
+/// The module of the test that [`soak`] runs with more records.
+pub(super) const SOAK: &str = "soak";
+/// How many of the other tests run at a time. They spend most of their time waiting.
+const SIDE_BY_SIDE: u32 = 8;
 
-/// Runs the tests whose name contains one of `names`. Without names, runs those not limited to `--long`.
-pub(crate) fn run(names: &[String], release: bool) -> Result<()> {
-    if release {
-        checkout::use_released()?;
-    }
-    let tests = checkout::tests(&["--test", "all"])?.tests;
-    let show: Show = &mut |line| println!("{line}");
-    let tally = one_at_a_time(&tests, names, show)? + side_by_side(&tests, names, show)?;
-    match (tally.passed, tally.failed) {
-        (0, 0) => bail!("no test has such a name"),
-        (_, 0) => Ok(()),
-        (_, failed) => bail!("{failed} tests failed"),
-    }
-}
-
-/// Returns the test program and the selected test names: serial tests if `alone`, else parallel tests.
-fn chosen<'a>(tests: &'a [Test], names: &[String], alone: bool) -> Result<(&'a Test, Vec<String>)> {
-    let Some(test) = tests.iter().find(|test| test.package == package(E2E)) else {
-        bail!("there are no end-to-end tests");
-    };
-    let is_named = !names.is_empty();
-    let mut names = test.names(names)?;
-    names.retain(|name| name.starts_with(ALONE) == alone);
-    names.retain(|name| is_named || level::includes(test, name));
-    Ok((test, names))
-}
-
-fn is_of(files: &[&str], name: &str) -> bool {
-    files.iter().any(|file| name.starts_with(file))
-}
-
-/// Runs the tests that `names` selects and that must run alone.
-pub(super) fn one_at_a_time(tests: &[Test], names: &[String], show: Show) -> Result<Tally> {
-    let (test, names) = chosen(tests, names, true)?;
-    if names.is_empty() {
-        return Ok(Tally::default());
-    }
-    CLUSTER.up_with_test_broker()?;
-    if names
+/// Runs these tests. The cluster stays up for the next run.
+pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Tally> {
+    prepare(tests.iter().any(|test| is_long(test)))?;
+    let (alone, others): (Vec<_>, Vec<_>) = tests
         .iter()
-        .any(|name| name.starts_with(WITH_NETWORK_POLICIES))
-    {
-        tools::network_policies()?;
+        .cloned()
+        .partition(|test| is_in_module(test, ALONE));
+    let (outside, inside): (Vec<_>, Vec<_>) = others
+        .into_iter()
+        .partition(|test| is_in_module(test, FROM_OUTSIDE));
+    let (outside, inside) = both(
+        || mode.count(with_cluster_variables(program.run())?, &outside, None),
+        || mode.count(with_cluster(program.run())?, &inside, Some(SIDE_BY_SIDE)),
+    )?;
+    let mut tally = outside + inside;
+    if !alone.is_empty() {
+        finish(&tally)?;
+        no_operator_is_left()?;
+        tally = tally + mode.count(with_cluster(program.run())?, &alone, Some(1))?;
     }
-    if names.iter().any(|name| name.starts_with(ON_NODES)) {
-        tools::for_pipelines()?;
-    }
-    no_operator_is_left()?;
-    show(&format!(
-        "\n     Running {} end-to-end tests, one at a time",
-        names.len()
-    ));
-    let run = with_cluster(test.run())?.args(["--exact", "--test-threads=1"]);
-    let tally = count(with_test_output(run.args(names)), show)?;
-    if tally.failed == 0 {
-        // Wait until the tests' operator has removed the finalizers of the deleted objects.
-        nothing_hangs()?;
-    }
-    Ok(tally)
+    finish(&tally).map(|()| tally)
 }
 
-/// Runs the other tests that `names` selects, in parallel.
-pub(super) fn side_by_side(tests: &[Test], names: &[String], show: Show) -> Result<Tally> {
-    let (test, mut names) = chosen(tests, names, false)?;
-    if names.is_empty() {
-        return Ok(Tally::default());
-    }
+fn prepare(has_long_tests: bool) -> Result<()> {
+    xtask_preflight::require(xtask_preflight::Task::Test).map_err(anyhow::Error::msg)?;
+    debian::install(debian::FOR_TESTS)?;
+    checkout::build(&PROGRAMS)?;
     CLUSTER.up_with_test_broker()?;
     for image in images::mirrored_broker() {
         CLUSTER.load(&image, &[(&tools::broker()?, "/app")])?;
     }
-    if names.iter().any(|name| is_of(&WITH_WORKERS, name)) {
-        CLUSTER.load_released_worker()?;
+    if has_long_tests {
+        checkout::build(&["many", "measure"])?;
         tools::for_pipelines()?;
+        tools::network_policies()?;
+        CLUSTER.load_released_worker()?;
+        CLUSTER.start_cert_manager()?;
     }
     // Apply the CRDs first: tests that create them concurrently would conflict.
     apply_definitions()?;
-    no_operator_is_left()?;
-    names.sort_by_key(|name| !is_of(&LONG, name));
-    let tally = run_side_by_side(test, &names, show)?;
+    no_operator_is_left()
+}
+
+/// After a failure, objects are left for inspection.
+fn finish(tally: &Tally) -> Result<()> {
     if tally.failed == 0 {
-        nothing_hangs()?;
+        nothing_hangs()
+    } else {
+        Ok(())
     }
-    Ok(tally)
+}
+
+/// Removes the cluster before and after `tests`.
+pub(super) fn on_new_cluster(tests: impl FnOnce() -> Result<Tally>) -> Result<Tally> {
+    CLUSTER.down()?;
+    let (tally, removed) = (tests(), CLUSTER.down());
+    tally.and_then(|tally| removed.map(|()| tally))
+}
+
+fn test_program() -> Result<Program> {
+    let mut programs = programs::build(|it| it.needs == Needs::Kubernetes, true)?;
+    programs.pop().context("there are no end-to-end tests")
 }
 
 fn apply_definitions() -> Result<()> {
@@ -175,49 +125,32 @@ fn no_operator_is_left() -> Result<()> {
     CLUSTER.kubectl().args(delete).args(operators).quiet()
 }
 
-/// Runs each test in its own process, so that its output stays together.
-fn run_side_by_side(test: &Test, names: &[String], show: Show) -> Result<Tally> {
-    let at_once = if level::is_exact() { 1 } else { SIDE_BY_SIDE };
-    show(&format!(
-        "\n     Running {} end-to-end tests, {at_once} at a time",
-        names.len()
-    ));
-    let (next, tally) = (
-        Mutex::new(names.iter()),
-        Mutex::new((Tally::default(), show)),
-    );
-    let work = || -> Result<()> {
-        loop {
-            let name = next.lock().ok().and_then(|mut names| names.next());
-            let Some(name) = name else { return Ok(()) };
-            let (run, mut lines) = (with_cluster_variables(test.run())?, Vec::new());
-            let run = if name.starts_with(FROM_OUTSIDE) {
-                run
-            } else {
-                run.in_network(&CLUSTER.network())
-            };
-            let one = with_test_output(run.args(["--exact", name]));
-            let counted = count(one, &mut |line| lines.push(line.to_owned()))?;
-            if let Ok(mut all) = tally.lock() {
-                // Drop the line "running 1 test" of each process.
-                lines.retain(|line| !line.is_empty() && !line.starts_with("running "));
-                for line in lines {
-                    (all.1)(&line);
-                }
-                all.0 = std::mem::take(&mut all.0) + counted;
-            }
-        }
-    };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
-        workers
-            .into_iter()
-            .try_for_each(|worker| propagate_panic(worker.join()))
-    })?;
-    Ok(tally
-        .into_inner()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-        .0)
+/// Tests the CRDs and every sample on the oldest supported Kubernetes. Not part of every run,
+/// because it builds its own API server.
+pub(crate) fn oldest() -> Result<()> {
+    debian::install(debian::FOR_TESTS)?;
+    let (etcd, apiserver) = tools::oldest()?;
+    let state = paths::cache()?.join("oldest");
+    let script = program(paths::root().join("tests/cluster/oldest.sh"))
+        .arg(state)
+        .arg(etcd)
+        .arg(apiserver);
+    // Plain manifests first, which kubectl validates strictly.
+    let commands = r#"kubectl apply --server-side --dry-run=server -f deploy/crds
+        helm install rivven-operator charts/rivven-operator --namespace rivven-system --create-namespace
+        "$0" api::"#;
+    let test = test_program()?;
+    tools::for_cluster()?;
+    script
+        .args(["bash", "-euc", commands])
+        .arg(test.run().command().get_program())
+        .env(
+            "PATH",
+            format!("{}:{}", paths::bin()?.display(), std::env::var("PATH")?),
+        )
+        .env("RIVVEN_E2E_ROOT", paths::root())
+        .dir(paths::root())
+        .show()
 }
 
 /// Runs only the benchmark with many topics.
@@ -225,25 +158,28 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
     let operator = checkout::released("rivven-operator")?;
     CLUSTER.up_with_test_broker()?;
     CLUSTER.load_operator(&operator)?;
-    let many = program(checkout::built("many")?)
+    checkout::build(&["many"])?;
+    let many = program(checkout::path("many"))
         .arg(topics.to_string())
         .args(only);
     with_cluster(many)?
-        .env(level::EXACT_BOUNDS, "1")
+        .env(EXACT_BOUNDS, "1")
         .env("RIVVEN_E2E_OPERATOR", operator)
         .show()
 }
 
 /// Runs the long version of the soak test, and prints its progress.
 pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
-    let tests = checkout::tests(&["--test", "all"])?.tests;
-    let (test, names) = chosen(&tests, &[SOAK.to_owned()], false)?;
+    let test = test_program()?;
+    let mut names = test.tests()?;
+    names.retain(|name| is_in_module(name, SOAK));
     CLUSTER.up()?;
+    CLUSTER.start_cert_manager()?;
     apply_definitions()?;
     no_operator_is_left()?;
     let run = with_cluster(test.run())?;
     let run = if has_exact_bounds {
-        run.env(level::EXACT_BOUNDS, "1")
+        run.env(EXACT_BOUNDS, "1")
     } else {
         run
     };
@@ -319,8 +255,4 @@ fn with_cluster_variables(run: Run) -> Result<Run> {
         .env("RIVVEN_E2E_MANY", checkout::path("many"))
         .env("RIVVEN_E2E_MEASURE", checkout::path("measure"))
         .env("RIVVEN_E2E_PLUGIN", checkout::path("kubectl-rivven")))
-}
-
-pub(super) fn package(folder: &str) -> PathBuf {
-    paths::root().join(folder)
 }

@@ -1,114 +1,94 @@
-//! The servers and clients that Debian lacks. Without their installer, the tests use Debian's servers
-//! alone, and the summary says what was left out.
+//! The servers and clients that only some tests need. Such a test stands in a module that is named for
+//! it. Without its installer the test is left out, and the summary says so.
 
 use std::collections::BTreeSet;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Result;
 
-use crate::shell::program;
+use super::programs::{Program, is_in_module};
+use crate::shell::{Run, program};
 use crate::tools;
-
-/// A package's folder, and the start of a test's name.
-pub(super) type Entry = (&'static str, &'static str);
 
 pub(super) struct Optional {
     name: &'static str,
+    pub(super) module: &'static str,
     installer: &'static str,
     install: fn() -> Result<()>,
-    /// The tests that cannot run without it.
-    pub(super) tests: &'static [Entry],
-    /// The long tests that then cover the same cases on a server from Debian.
-    pub(super) substitutes: &'static [Entry],
 }
 
 pub(super) const MYSQL: Optional = Optional {
     name: "MySQL 8.4",
+    module: "with_mysql",
     installer: "micromamba",
     install: || tools::mysql().map(drop),
-    tests: &[
-        ("crates/worker", "generated::mysql"),
-        (
-            "crates/worker",
-            "mysql::copies::copies_match_their_tables_on_mysql",
-        ),
-        ("crates/worker", "mysql::failover::mysql_"),
-        ("crates/worker", "mysql::transactions::mysql_"),
-        ("crates/worker", "mysql::values::mysql_"),
-        ("crates/worker", "verify::mysql_"),
-    ],
-    substitutes: &[
-        ("crates/worker", "generated::mariadb"),
-        ("crates/worker", "mysql::failover::mariadb_"),
-    ],
 };
 pub(super) const NEWEST_POSTGRES: Optional = Optional {
     name: "PostgreSQL 18",
+    module: "with_postgres_18",
     installer: "micromamba",
     install: || tools::newest_postgres().map(drop),
-    tests: &[("crates/worker", "postgres::servers::version_18")],
-    substitutes: &[],
 };
-pub(super) const OPENSEARCH: Optional = Optional {
-    name: "OpenSearch 2.19",
-    installer: "micromamba",
-    install: || tools::opensearch().map(drop),
-    tests: &[("crates/worker", "elasticsearch::opensearch_gives")],
-    substitutes: &[],
-};
-pub(super) const AZURITE: Optional = Optional {
-    name: "Azurite 3.35",
-    installer: "npm",
-    install: tools::azurite,
-    tests: &[("crates/worker", "azurite::")],
-    substitutes: &[],
-};
-pub(super) const PYTHON_CLIENT: Optional = Optional {
-    name: "Rivven's client for Python 3.12",
-    installer: "micromamba",
-    install: tools::python_client,
-    tests: &[
-        ("crates/proxy", "campaign::python_"),
-        ("crates/proxy", "examples::python_"),
-        ("crates/proxy", "published::the_python_client"),
-    ],
-    substitutes: &[("crates/proxy", "campaign::rust_clients")],
-};
-pub(super) const ALL: &[Optional] = &[MYSQL, NEWEST_POSTGRES, OPENSEARCH, AZURITE, PYTHON_CLIENT];
-
-static LEFT_OUT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-
-impl Optional {
-    pub(super) fn is_available(&self) -> bool {
-        static INSTALLERS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-            let mut names: BTreeSet<_> = ALL.iter().map(|optional| optional.installer).collect();
-            names.retain(|name| program(name).arg("--version").succeeds());
-            names
-        });
-        INSTALLERS.contains(self.installer)
-    }
-
-    /// Installs it, or records for the summary that it is left out.
-    pub(super) fn install(&self) -> Result<()> {
-        if self.is_available() {
-            return (self.install)();
-        }
-        let line = format!(
-            "NOT TESTED: {}, because {} is not installed",
-            self.name, self.installer
-        );
-        LEFT_OUT
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(line);
-        Ok(())
-    }
-}
+const ALL: [Optional; 6] = [
+    MYSQL,
+    NEWEST_POSTGRES,
+    Optional {
+        name: "OpenSearch 2.19",
+        module: "with_opensearch",
+        installer: "micromamba",
+        install: || tools::opensearch().map(drop),
+    },
+    Optional {
+        name: "Azurite 3.35",
+        module: "with_azurite",
+        installer: "npm",
+        install: tools::azurite,
+    },
+    Optional {
+        name: "Rivven's client for Python 3.12",
+        module: "with_python_client",
+        installer: "micromamba",
+        install: tools::python_client,
+    },
+    Optional {
+        name: "Rivven Connect",
+        module: "with_released_worker",
+        installer: "cargo",
+        install: || tools::connect().map(drop),
+    },
+];
 
 /// The summary's lines about what this run has left out.
-pub(super) fn left_out() -> BTreeSet<String> {
-    LEFT_OUT
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone()
+pub(super) fn left_out() -> MutexGuard<'static, BTreeSet<String>> {
+    static LEFT_OUT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    LEFT_OUT.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Installs what these tests need, removes those that cannot run, and returns the program's command.
+pub(super) fn provide(program: &Program, tests: &mut Vec<String>) -> Result<Run> {
+    for optional in ALL {
+        let needs_it = |test: &String| is_in_module(test, optional.module);
+        if tests.iter().any(needs_it) && !optional.install()? {
+            tests.retain(|test| !needs_it(test));
+        }
+    }
+    // Other tests of the worker prefer MySQL, and can use MariaDB instead.
+    if program.is_in("crates/worker") && !MYSQL.install()? {
+        return Ok(program.run().env("RIVVEN_WITHOUT_MYSQL", "1"));
+    }
+    Ok(program.run())
+}
+
+impl Optional {
+    /// Installs it, or records for the summary that it is left out and returns false.
+    pub(super) fn install(&self) -> Result<bool> {
+        let (name, installer) = (self.name, self.installer);
+        if program(installer).arg("--version").succeeds() {
+            return (self.install)().map(|()| true);
+        }
+        left_out().insert(format!(
+            "NOT TESTED: {name}, because {installer} is not installed"
+        ));
+        Ok(false)
+    }
 }

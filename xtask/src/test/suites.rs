@@ -1,25 +1,25 @@
 //! The long tests, in suites that run independently of each other.
 
-use std::convert::identity;
+use std::fmt;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::ValueEnum;
 
-use super::end_to_end::{self, CLUSTER, E2E, package};
-use super::parts::{self, PARTS, Part};
-use super::tally::{ONE, Show, Tally, count};
-use super::{level, optional, systems};
-use crate::checkout::{self, Test};
-use crate::kubernetes::Release;
-use crate::shell::{Run, program};
-use crate::{debian, guards, tools};
+use super::end_to_end::{self, ALONE, CLUSTER, SOAK, on_new_cluster};
+use super::mode::{EXACT_BOUNDS, Mode};
+use super::programs::{self, Needs, Program, is_in_module};
+use super::tally::{ONE, Part, Tally};
+use super::{optional, selection, systems};
+use crate::{checkout, debian, guards, quick_start, tools};
 
-/// The worker's tests that make up the suite `statements`.
-const GENERATED: &str = "generated::";
+/// The module of the tests that have a tight bound.
+const BENCHMARK: &str = "benchmark";
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub(crate) enum Suite {
-    /// Every case of the proofs and fault matrices, and the other tests that start no server.
+    /// Every case of the state machine's proofs and guards, and the other tests that start no server.
+    Proofs,
+    /// Every case of the operator's tests on the model of Kubernetes.
     Model,
     /// The campaigns of conformance tests, backup and proxy on the released broker.
     Broker,
@@ -33,92 +33,114 @@ pub(crate) enum Suite {
     Cluster,
     /// The end-to-end tests that run one at a time, and the oldest Kubernetes.
     Serial,
+    /// The end-to-end tests in which nodes fail.
+    Nodes,
     /// Five gigabytes through one small broker.
     Soak,
     /// The quick start on stock Debian 12 and 13, under emulation.
     Machines,
     /// The quick start with the image from the Dockerfile.
     Image,
-    /// The tight bounds on time, rates and memory. It needs an idle machine.
+    /// The tight bounds on time, rates and memory, without Kubernetes. It needs an idle machine.
     Benchmarks,
+    /// The same on Kubernetes.
+    ClusterBenchmarks,
     /// Every other suite.
     All,
 }
 
+impl fmt::Display for Suite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
 impl Suite {
+    /// The suite that runs the long form of a test. Every test has one.
+    pub(super) fn of(program: &Program, test: &str) -> Self {
+        let is_in = |module| is_in_module(test, module);
+        match program.needs {
+            Needs::Nothing if program.is_in("tests/model") => Self::Model,
+            Needs::Nothing => Self::Proofs,
+            Needs::Servers if !program.is_in("crates/worker") => Self::Broker,
+            Needs::Servers if is_in("generated") => Self::Statements,
+            Needs::Servers => Self::Worker,
+            Needs::Kubernetes if is_in(SOAK) => Self::Soak,
+            Needs::Kubernetes if !is_in(ALONE) => Self::Cluster,
+            Needs::Kubernetes if is_in("nodes") => Self::Nodes,
+            Needs::Kubernetes => Self::Serial,
+        }
+    }
+
+    /// Runs its tests, from the programs in which the tests of `like` stand.
+    fn tests_like(self, like: Self) -> Result<Tally> {
+        let has_program = |program: &Program| Self::of(program, "") == like;
+        selection::run(&Mode::long(), has_program, |program, test| {
+            Self::of(program, test) == self
+        })
+    }
+
+    fn tests(self) -> Result<Tally> {
+        match self {
+            Self::Statements => self.tests_like(Self::Worker),
+            Self::Cluster | Self::Serial | Self::Nodes => {
+                on_new_cluster(|| self.tests_like(Self::Cluster))
+            }
+            _ => self.tests_like(self),
+        }
+    }
+
     pub(super) fn parts(self) -> Vec<Part> {
-        // The parts that the short level has too, and those of this suite alone.
-        let (shared, own): (&[&str], &[Part]) = match self {
-            Self::Model => (
-                &[parts::MODEL, parts::WITHOUT_CLUSTER],
-                &[
-                    ("guards", |_| guards::run(None).map(|()| ONE)),
-                    // Only the simulator has one, but rustdoc must analyze every library to find it.
-                    ("doc tests", |show| count(checkout::examples()?, show)),
-                ],
-            ),
-            Self::Broker => (&[parts::BROKER], &[]),
-            Self::Worker => (
-                &[],
-                &[(parts::WORKER, |show| {
-                    worker(|name| !name.starts_with(GENERATED), identity, show)
-                })],
-            ),
-            Self::Statements => (
-                &[],
-                &[("generated statements", |show| {
-                    worker(|name| name.starts_with(GENERATED), identity, show)
-                })],
-            ),
-            Self::Databases => (
-                &[],
-                &[
-                    ("newest PostgreSQL", newest_postgres),
-                    ("newest MariaDB", newest_mariadb),
-                ],
-            ),
-            Self::Cluster => (
-                &[],
-                &[(parts::SIDE_BY_SIDE, |show| {
-                    on_new_cluster(|| end_to_end::side_by_side(parts::tests()?, &[], show))
-                })],
-            ),
-            Self::Serial => (
-                &[parts::ONE_AT_A_TIME],
-                &[("oldest Kubernetes", |_| parts::oldest().map(|()| ONE))],
-            ),
-            Self::Soak => (
-                &[],
-                &[("soak", |_| {
-                    on_new_cluster(|| end_to_end::soak(5, false).map(|()| ONE))
-                })],
-            ),
-            Self::Machines => (
-                &[],
-                &[
-                    ("stock Debian 12", |_| systems::debian_12().map(|()| ONE)),
-                    ("stock Debian 13", |_| systems::debian_13().map(|()| ONE)),
-                ],
-            ),
-            Self::Image => (
-                &[],
-                &[("Dockerfile", |_| {
-                    let archive = systems::image_from_dockerfile()?;
-                    on_new_cluster(|| systems::quick_start_with(&archive, CLUSTER).map(|()| ONE))
-                })],
-            ),
-            Self::Benchmarks => (
-                &[],
-                &[
-                    ("bounds without a cluster", bounds_without_cluster),
-                    ("bounds on Kubernetes", bounds_on_kubernetes),
-                    ("benchmark of sources", |_| parts::benchmark().map(|()| ONE)),
-                ],
-            ),
-            Self::All => (&[], &[]),
-        };
-        let shared = PARTS.iter().filter(|(name, _)| shared.contains(name));
-        shared.chain(own).copied().collect()
+        match self {
+            Self::Proofs => vec![
+                ("proofs", || Self::Proofs.tests()),
+                ("guards", || guards::run(None).map(|()| ONE)),
+            ],
+            Self::Model => vec![("model", || Self::Model.tests())],
+            Self::Broker => vec![("what a broker must answer", || Self::Broker.tests())],
+            Self::Worker => vec![("worker", || Self::Worker.tests())],
+            Self::Statements => vec![("generated statements", || Self::Statements.tests())],
+            Self::Databases => vec![
+                ("newest PostgreSQL", newest_postgres),
+                ("newest MariaDB", newest_mariadb),
+            ],
+            Self::Cluster => vec![
+                ("samples", || {
+                    on_new_cluster(|| quick_start::production(CLUSTER).map(|()| ONE))
+                }),
+                ("end to end, side by side", || Self::Cluster.tests()),
+            ],
+            Self::Serial => vec![
+                ("end to end, one at a time", || Self::Serial.tests()),
+                ("oldest Kubernetes", || end_to_end::oldest().map(|()| ONE)),
+            ],
+            Self::Nodes => vec![("end to end, failing nodes", || Self::Nodes.tests())],
+            Self::Soak => vec![("soak", || {
+                on_new_cluster(|| end_to_end::soak(5, false).map(|()| ONE))
+            })],
+            Self::Machines => vec![
+                ("stock Debian 12", || systems::debian_12().map(|()| ONE)),
+                ("stock Debian 13", || systems::debian_13().map(|()| ONE)),
+            ],
+            Self::Image => vec![("Dockerfile", || {
+                let archive = systems::image_from_dockerfile()?;
+                on_new_cluster(|| systems::quick_start_with(&archive, CLUSTER).map(|()| ONE))
+            })],
+            Self::Benchmarks => vec![
+                ("bounds without a cluster", || {
+                    bounds(|it| it.needs != Needs::Kubernetes)
+                }),
+                ("benchmark of sources", || benchmark().map(|()| ONE)),
+            ],
+            Self::ClusterBenchmarks => vec![("bounds on Kubernetes", || {
+                checkout::use_released()?;
+                on_new_cluster(|| bounds(|it| it.needs == Needs::Kubernetes))
+            })],
+            Self::All => {
+                let others = Self::value_variants().iter().filter(|it| **it != Self::All);
+                others.flat_map(|suite| suite.parts()).collect()
+            }
+        }
     }
 
     /// The Debian packages that it needs besides those of the short level.
@@ -134,128 +156,60 @@ impl Suite {
     }
 }
 
-/// Runs each suite that has a matching part in a process of its own, because their build profiles differ.
-pub(super) fn run_each(only: Option<&str>) -> Result<()> {
-    let is_selected = |suite: &&Suite| {
-        suite
-            .parts()
-            .iter()
-            .any(|(name, _)| name.contains(only.unwrap_or_default()))
-    };
-    let selected: Vec<_> = Suite::value_variants().iter().filter(is_selected).collect();
-    ensure!(!selected.is_empty(), "no long part has such a name");
-    let (xtask, mut failed) = (std::env::current_exe()?, Vec::new());
-    for suite in selected {
-        let run = program(&xtask).args([
-            "test",
-            "--long",
-            &name(suite)?,
-            "--kubernetes",
-            &name(&Release::selected())?,
-        ]);
-        if run
-            .args(only.map(|only| format!("--only={only}")))
-            .show()
-            .is_err()
-        {
-            failed.push(name(suite)?);
-        }
-    }
-    ensure!(
-        failed.is_empty(),
-        "these suites failed: {}",
-        failed.join(", ")
-    );
-    Ok(())
+fn is_worker(program: &Program) -> bool {
+    Suite::of(program, "") == Suite::Worker
 }
 
-fn name(value: &impl ValueEnum) -> Result<String> {
-    Ok(value
-        .to_possible_value()
-        .context("a value without a name")?
-        .get_name()
-        .to_owned())
+/// Runs the worker's tests whose name contains one of `words`, on another version of their database.
+fn on_other_database(mode: Mode, words: [&str; 2]) -> Result<Tally> {
+    // The suite `statements` runs more seeds. An even one publishes all tables, which allows more DDL.
+    selection::run(
+        &mode.with("PROPTEST_RNG_SEED", "2"),
+        is_worker,
+        |_, test| {
+            // The benchmarks take longest, and measure the worker, not the database's version.
+            words.iter().any(|word| test.contains(word))
+                && !is_in_module(test, BENCHMARK)
+                && !is_in_module(test, optional::MYSQL.module)
+        },
+    )
 }
 
-fn on_new_cluster(tests: impl FnOnce() -> Result<Tally>) -> Result<Tally> {
-    CLUSTER.down()?;
-    let (tally, removed) = (tests(), CLUSTER.down());
-    tally.and_then(|tally| removed.map(|()| tally))
-}
-
-/// Runs some of the worker's tests. They mostly wait, so more run at a time than there are cores.
-fn worker(
-    is_selected: fn(&str) -> bool,
-    configure: impl FnOnce(Run) -> Run,
-    show: Show,
-) -> Result<Tally> {
-    parts::install_for_worker()?;
-    let test = parts::worker_tests()?;
-    let mut names = level::names(test)?;
-    names.retain(|name| is_selected(name));
-    let run = configure(test.run().env("RUST_TEST_THREADS", "4"));
-    parts::run_named(test, names, run, show)
-}
-
-/// The suite `statements` runs all seeds. An even one publishes all tables, which allows more DDL.
-fn with_one_seed(run: Run) -> Run {
-    run.env("PROPTEST_RNG_SEED", "2")
-}
-
-/// The tests with a million rows take longest, and measure the worker, not the database's version.
-fn is_large(name: &str) -> bool {
-    name.contains("::a_large_")
-}
-
-fn newest_postgres(show: Show) -> Result<Tally> {
-    if !optional::NEWEST_POSTGRES.is_available() {
+fn newest_postgres() -> Result<Tally> {
+    if !optional::NEWEST_POSTGRES.install()? {
         return Ok(Tally::default());
     }
-    let programs = tools::newest_postgres()?.join("bin");
-    worker(
-        |name| (name.contains("postgres") || name.contains("losses::")) && !is_large(name),
-        |run| with_one_seed(run).env("RIVVEN_POSTGRES", programs),
-        show,
+    let mode = Mode::long().with("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
+    on_other_database(mode, ["postgres", "losses::"])
+}
+
+fn newest_mariadb() -> Result<Tally> {
+    let mode = Mode::long().with("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
+    on_other_database(mode.with("RIVVEN_WITHOUT_MYSQL", "1"), ["mysql", "mariadb"])
+}
+
+fn bounds(has_program: fn(&Program) -> bool) -> Result<Tally> {
+    selection::run(
+        &Mode::long().with(EXACT_BOUNDS, "1"),
+        |program| has_program(program) && program.may_have(BENCHMARK),
+        |_, test| is_in_module(test, BENCHMARK),
     )
 }
 
-fn newest_mariadb(show: Show) -> Result<Tally> {
-    let root = tools::newest_mariadb()?.join("usr");
-    let uses_mariadb = |name: &str| {
-        let mut mysql_only = optional::MYSQL.tests.iter();
-        (name.contains("mysql") || name.contains("mariadb"))
-            && !is_large(name)
-            && !mysql_only.any(|(_, start)| name.starts_with(start))
-    };
-    let configure = |run| {
-        with_one_seed(run)
-            .env("RIVVEN_MARIADB", root)
-            .env("RIVVEN_WITHOUT_MYSQL", "1")
-    };
-    worker(uses_mariadb, configure, show)
-}
-
-fn bounds_without_cluster(show: Show) -> Result<Tally> {
-    level::use_exact_bounds();
-    parts::install_for_worker()?;
-    let tests = parts::tests()?
-        .iter()
-        .filter(|test| test.package != package(E2E));
-    parts::run_all(
-        tests,
-        |test: &Test| test.run().arg("--test-threads=1"),
-        show,
-    )
-}
-
-fn bounds_on_kubernetes(show: Show) -> Result<Tally> {
-    level::use_exact_bounds();
-    let tests = parts::tests()?;
-    checkout::use_released()?;
-    on_new_cluster(|| {
-        Ok(end_to_end::side_by_side(tests, &[], show)?
-            + end_to_end::one_at_a_time(tests, &[], show)?)
-    })
+/// Measures the rate of a CDC source, with the release build of the worker and an optimized broker.
+pub(crate) fn benchmark() -> Result<()> {
+    debian::install(debian::FOR_PIPELINES)?;
+    programs::build(is_worker, true)?
+        .pop()
+        .context("the worker's tests")?
+        .run()
+        .args(["source_benchmark::", "--nocapture", "--test-threads=1"])
+        .env("RIVVEN_BENCHMARK", "1")
+        .env(EXACT_BOUNDS, "1")
+        .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
+        .env("RIVVEN_PROXY", checkout::released("rivven-proxy")?)
+        .env("RIVVEN_WORKER", checkout::released("rivven-worker")?)
+        .show()
 }
 
 #[cfg(test)]
@@ -264,10 +218,13 @@ mod tests {
 
     #[test]
     fn the_nightly_workflow_runs_every_suite_that_needs_no_idle_machine() {
-        let suites = Suite::value_variants()
-            .iter()
-            .filter(|suite| !matches!(suite, Suite::All | Suite::Benchmarks));
-        let names: Vec<_> = suites.map(|suite| name(suite).unwrap()).collect();
+        let suites = Suite::value_variants().iter().filter(|suite| {
+            !matches!(
+                suite,
+                Suite::All | Suite::Benchmarks | Suite::ClusterBenchmarks
+            )
+        });
+        let names: Vec<_> = suites.map(Suite::to_string).collect();
         let line = format!("suite: [{}]", names.join(", "));
         assert!(
             include_str!("../../../.github/workflows/ci.yaml").contains(&line),

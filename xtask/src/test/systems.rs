@@ -32,7 +32,7 @@ fn stock_machine(release: &str, services: &[&str]) -> Result<()> {
     let programs = [&programs[..], &images::BESIDE_OPERATOR].concat();
     let system = || {
         tools::for_cluster()?;
-        tools::broker()?;
+        tools::optimized_broker()?;
         debian::install(debian::FOR_MACHINES)?;
         debian::system(&format!("debian-{release}"), release, &[INSTALLER])
     };

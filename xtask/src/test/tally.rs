@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader};
 
 use anyhow::{Result, bail};
 
-use super::level;
+use crate::progress::Progress;
 use crate::shell::Run;
 
-/// Receives the output lines of a part (a group of tests).
-pub(super) type Show<'a> = &'a mut (dyn FnMut(&str) + Send);
+/// A group of tests, with its name.
+pub(super) type Part = (&'static str, fn() -> Result<Tally>);
 
-/// The results of a part (a group of tests). A part without a test runner counts as one test.
+/// The results of a part. A part without a test runner counts as one test.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) passed: usize,
@@ -19,8 +19,6 @@ pub(super) struct Tally {
     pub(super) failures: Vec<String>,
     /// The seconds that each test took.
     pub(super) took: Vec<(f64, String)>,
-    /// The processor time of the test programs and of the processes that they waited for.
-    pub(super) cpu_seconds: f64,
 }
 
 pub(super) const ONE: Tally = Tally {
@@ -28,8 +26,18 @@ pub(super) const ONE: Tally = Tally {
     failed: 0,
     failures: Vec::new(),
     took: Vec::new(),
-    cpu_seconds: 0.0,
 };
+
+impl Tally {
+    pub(super) fn failure(error: &anyhow::Error) -> Self {
+        println!("{error:#}");
+        Self {
+            failed: 1,
+            failures: vec![format!("{error:#}")],
+            ..Self::default()
+        }
+    }
+}
 
 impl std::ops::Add for Tally {
     type Output = Self;
@@ -40,22 +48,17 @@ impl std::ops::Add for Tally {
         Self {
             passed: self.passed + other.passed,
             failed: self.failed + other.failed,
-            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
             ..self
         }
     }
 }
 
-/// Makes a test program show each test's output and duration. `--report-time` is unstable, so it
-/// needs `RUSTC_BOOTSTRAP`.
-pub(super) fn with_test_output(test: Run) -> Run {
-    level::apply(test)
+/// Runs a test program, shows what it prints, and adds up its `test result:` lines.
+pub(super) fn count(tests: Run) -> Result<Tally> {
+    // `--report-time` is unstable, so it needs `RUSTC_BOOTSTRAP`.
+    let tests = tests
         .args(["--show-output", "-Zunstable-options", "--report-time"])
-        .env("RUSTC_BOOTSTRAP", "1")
-}
-
-/// Runs a test runner, shows what it prints, and adds up its `test result:` lines.
-pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
+        .env("RUSTC_BOOTSTRAP", "1");
     // Use one pipe for stdout and stderr, because a failing test prints to both.
     let (output, theirs) = std::io::pipe()?;
     let mut child = tests
@@ -66,7 +69,7 @@ pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
     let mut tally = Tally::default();
     for line in BufReader::new(output).lines() {
         let line = line?;
-        show(&line);
+        println!("{line}");
         if line.starts_with("Error: ")
             || line.contains(" panicked at ")
             || line.contains(" ... FAILED")
@@ -74,6 +77,7 @@ pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
             tally.failures.push(line.clone());
         }
         tally.took.extend(timing(&line));
+        Progress::current().update(&format!("tests finished: {}", tally.took.len()));
         if let Some(result) = line.strip_prefix("test result: ") {
             tally.passed += number_before(result, " passed");
             tally.failed += number_before(result, " failed");
@@ -87,21 +91,12 @@ pub(super) fn count(tests: Run, show: Show) -> Result<Tally> {
         tally.failures.clear();
     }
     tally.failures.dedup();
-    tally.cpu_seconds = cpu_seconds(child.id()).unwrap_or_default();
     let status = child.wait()?;
     // A test program that crashed printed no result line, so count the crash as a failure.
     if !status.success() && tally.failed == 0 {
         bail!("the tests could not be run: {status}");
     }
     Ok(tally)
-}
-
-/// Returns the processor time of a process and its children. Works only until the process is reaped.
-fn cpu_seconds(process: u32) -> Option<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // User and system time of the process and its children, in 10 ms ticks. The name may contain spaces.
-    let ticks = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
-    Some(ticks.map(str::parse::<f64>).sum::<Result<f64, _>>().ok()? / 100.0)
 }
 
 /// The seconds and the name in `test NAME ... ok <1.234s>`.

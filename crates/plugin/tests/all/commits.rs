@@ -219,11 +219,23 @@ async fn run(seed: u64) {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_commit_or_revert_opens_the_broker_or_stops_the_pipeline() {
-    for seed in seeds(2, 2000) {
-        Box::pin(run(seed)).await;
-    }
+/// Each core runs its share of the seeds, with a clock of its own.
+#[test]
+fn no_commit_or_revert_opens_the_broker_or_stops_the_pipeline() {
+    let (seeds, cores) = (
+        seeds(1, 1000),
+        std::thread::available_parallelism().unwrap().get(),
+    );
+    std::thread::scope(|scope| {
+        for core in 0..cores {
+            let share = seeds.clone().skip(core).step_by(cores);
+            scope.spawn(|| {
+                let mut runtime = tokio::runtime::Builder::new_current_thread();
+                let runtime = runtime.enable_all().start_paused(true).build().unwrap();
+                share.for_each(|seed| runtime.block_on(Box::pin(run(seed))));
+            });
+        }
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -121,73 +121,6 @@ pub fn model() -> Sim {
 const WELL: (&str, &str) = ("AsWanted", "1 of 1 brokers ready");
 
 #[test]
-fn status_of_100_clusters_takes_under_300_ms() {
-    let sim = model();
-    let of = |name: &str| json!({ "clusterRef": { "name": name } });
-    let names: Vec<String> = (0..100).map(|n| format!("c{n:02}")).collect();
-    for (n, name) in names.iter().enumerate() {
-        let crash = ("CrashLoop", "broker 0: it exited with code 1 (Error)");
-        let (phase, why) = if n == 42 {
-            ("Degraded", crash)
-        } else {
-            ("Ready", WELL)
-        };
-        let topic = |n: u32| {
-            with_status(
-                "RivvenTopic",
-                ("team", &format!("{name}-{n}")),
-                &of(name),
-                "Ready",
-                WELL,
-            )
-        };
-        put(
-            &sim,
-            vec![
-                with_status("RivvenCluster", ("team", name), &json!({}), phase, why),
-                topic(1),
-                topic(2),
-            ],
-        );
-    }
-    three_hours_ago(&sim);
-    let terminal = Terminal::at(&sim);
-    let timed = || {
-        let began = Instant::now();
-        let printed = terminal.run("status -A");
-        (began.elapsed(), printed)
-    };
-    // Retry, because the first run also loads the program, and the machine may be busy.
-    let (took, printed) = (0..50)
-        .map(|_| timed())
-        .find(|(took, _)| took.as_millis() < bounds::limit(300, 5000))
-        .expect("one run within the limit");
-    let before = sim.log().of(crate::terminal::USER).0.len();
-    let mut all: Vec<u128> = (0..9).map(|_| timed().0.as_millis()).collect();
-    all.sort_unstable();
-    let requests = (sim.log().of(crate::terminal::USER).0.len() - before) / all.len();
-    println!(
-        "100 clusters with 200 topics: {} ms, in the middle {} ms, with {requests} requests",
-        took.as_millis(),
-        all[4]
-    );
-    assert_eq!(
-        requests, 7,
-        "clusters, topics, connects, backups, restores, users and the operator, however many there are"
-    );
-    assert_eq!((printed.code, printed.err.as_str()), (1, ""));
-    insta::assert_snapshot!("a_hundred_clusters", printed.out);
-    assert_eq!(
-        terminal
-            .run("status -A -o wide")
-            .out
-            .matches(" Ready ")
-            .count(),
-        99
-    );
-}
-
-#[test]
 fn exit_codes_reflect_health() {
     let sim = model();
     let terminal = Terminal::at(&sim);
@@ -433,4 +366,75 @@ fn a_planned_resize_is_shown_as_the_next_step() {
     Terminal::at(&sim)
         .run("status x")
         .assert(1, &["Next resize broker 0 in place"]);
+}
+
+mod benchmark {
+    use super::*;
+
+    #[test]
+    fn status_of_100_clusters_takes_under_300_ms() {
+        let sim = model();
+        let of = |name: &str| json!({ "clusterRef": { "name": name } });
+        let names: Vec<String> = (0..100).map(|n| format!("c{n:02}")).collect();
+        for (n, name) in names.iter().enumerate() {
+            let crash = ("CrashLoop", "broker 0: it exited with code 1 (Error)");
+            let (phase, why) = if n == 42 {
+                ("Degraded", crash)
+            } else {
+                ("Ready", WELL)
+            };
+            let topic = |n: u32| {
+                with_status(
+                    "RivvenTopic",
+                    ("team", &format!("{name}-{n}")),
+                    &of(name),
+                    "Ready",
+                    WELL,
+                )
+            };
+            put(
+                &sim,
+                vec![
+                    with_status("RivvenCluster", ("team", name), &json!({}), phase, why),
+                    topic(1),
+                    topic(2),
+                ],
+            );
+        }
+        three_hours_ago(&sim);
+        let terminal = Terminal::at(&sim);
+        let timed = || {
+            let began = Instant::now();
+            let printed = terminal.run("status -A");
+            (began.elapsed(), printed)
+        };
+        // Retry, because the first run also loads the program, and the machine may be busy.
+        let (took, printed) = (0..50)
+            .map(|_| timed())
+            .find(|(took, _)| took.as_millis() < bounds::limit(300, 5000))
+            .expect("one run within the limit");
+        let before = sim.log().of(crate::terminal::USER).0.len();
+        let mut all: Vec<u128> = (0..9).map(|_| timed().0.as_millis()).collect();
+        all.sort_unstable();
+        let requests = (sim.log().of(crate::terminal::USER).0.len() - before) / all.len();
+        println!(
+            "100 clusters with 200 topics: {} ms, in the middle {} ms, with {requests} requests",
+            took.as_millis(),
+            all[4]
+        );
+        assert_eq!(
+            requests, 7,
+            "clusters, topics, connects, backups, restores, users and the operator, however many there are"
+        );
+        assert_eq!((printed.code, printed.err.as_str()), (1, ""));
+        insta::assert_snapshot!("a_hundred_clusters", printed.out);
+        assert_eq!(
+            terminal
+                .run("status -A -o wide")
+                .out
+                .matches(" Ready ")
+                .count(),
+            99
+        );
+    }
 }

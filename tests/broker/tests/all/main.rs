@@ -4,8 +4,11 @@
 
 mod support;
 
-mod chaos;
 mod faults;
+#[cfg(feature = "long")]
+mod long {
+    mod chaos;
+}
 mod metadata;
 mod process;
 mod records;

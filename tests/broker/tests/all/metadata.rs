@@ -147,23 +147,6 @@ async fn a_broker_can_join_and_leave_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_joins_late_receives_a_snapshot() {
-    let mut cluster = Cluster::formed(1, |_| {}).await;
-    cluster.propose(topic("old", 1, &[&["b0"]])).await;
-    for _ in 0..1200 {
-        assert_eq!(cluster.propose(json!("Noop")).await, "Success");
-    }
-    cluster.start("b1").await;
-    cluster.call("b0", "add-learner", &member("b1"), 200).await;
-    let voters = json!({ "voters": ["b0", "b1"] });
-    cluster.call("b0", "change-membership", &voters, 200).await;
-    cluster.all_ready().await;
-    assert_eq!(topics(&cluster, "b1").await, json!(["old"]));
-    cluster.crash_all().await;
-    assert_eq!(topics(&cluster, "b1").await, json!(["old"]));
-}
-
-#[tokio::test(start_paused = true)]
 async fn leadership_is_transferred_to_brokers_whose_address_the_leader_knows() {
     for size in [2, 3, 5] {
         let cluster = Cluster::formed(size, |_| {}).await;
@@ -185,5 +168,27 @@ async fn leadership_is_transferred_to_brokers_whose_address_the_leader_knows() {
             transfer(&first, 200).await;
             assert_eq!(cluster.leader().await, target, "of {size}");
         }
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_joins_late_receives_a_snapshot() {
+        let mut cluster = Cluster::formed(1, |_| {}).await;
+        cluster.propose(topic("old", 1, &[&["b0"]])).await;
+        for _ in 0..1200 {
+            assert_eq!(cluster.propose(json!("Noop")).await, "Success");
+        }
+        cluster.start("b1").await;
+        cluster.call("b0", "add-learner", &member("b1"), 200).await;
+        let voters = json!({ "voters": ["b0", "b1"] });
+        cluster.call("b0", "change-membership", &voters, 200).await;
+        cluster.all_ready().await;
+        assert_eq!(topics(&cluster, "b1").await, json!(["old"]));
+        cluster.crash_all().await;
+        assert_eq!(topics(&cluster, "b1").await, json!(["old"]));
     }
 }

@@ -138,68 +138,73 @@ async fn the_documented_rules_are_enforced_and_change_on_open_connections() -> R
     place.done().await
 }
 
-/// The released worker cannot log in by itself. Its finite source runs as a Job.
-#[tokio::test]
-async fn a_running_cluster_moves_to_logins_with_its_worker_and_backup() -> Result<()> {
-    let place = Place::new("audit").await?;
-    place.ready_cluster("shop").await?;
-    place.topic(TOPIC, "shop", documented_topic()?).await?;
-    rules_are(&place, "AuthenticationOff").await?;
-    let sink = json!({ "name": "log", "connector": "stdout", "topics": ["generated"], "consumerGroup": "log", "startOffset": "earliest" });
-    place
-        .pipeline("p", "shop", json!({ "sinks": [sink] }))
-        .await?;
-    place
-        .pipeline_reports("p", |it| it.phase == Some(Phase::Ready))
-        .await?;
+mod long {
+    use super::*;
 
-    let [audit, list, enforce] = blocks(PAGE, "Move a running cluster to logins")?;
-    let open = place.pods("shop").await?;
-    place.shell(&audit).await?;
-    place.restarted("shop", &open).await?;
-    rules_are(&place, "AuditMode").await?;
-    let (pods, door) = (
-        place.pods("shop").await?,
-        place.door("rivven-shop-0", names::CLIENT_PORT).await?,
-    );
-    let mut stranger = Client::connect(&door.address).await?;
-    write(&mut stranger).await?;
-    let listed = place.shell(&format!("! {list}")).await?;
-    println!("{listed}");
-    ensure!(
-        listed
-            .lines()
-            .any(|it| it.contains("(no login)") && it.contains(TOPIC))
-    );
-    place.shell(&enforce).await?;
-    rules_are(&place, "AsWanted").await?;
-    ensure!(write(&mut stranger).await.is_err());
+    /// The released worker cannot log in by itself. Its finite source runs as a Job.
+    #[tokio::test]
+    async fn a_running_cluster_moves_to_logins_with_its_worker_and_backup() -> Result<()> {
+        let place = Place::new("audit").await?;
+        place.ready_cluster("shop").await?;
+        place.topic(TOPIC, "shop", documented_topic()?).await?;
+        rules_are(&place, "AuthenticationOff").await?;
+        let sink = json!({ "name": "log", "connector": "stdout", "topics": ["generated"], "consumerGroup": "log", "startOffset": "earliest" });
+        place
+            .pipeline("p", "shop", json!({ "sinks": [sink] }))
+            .await?;
+        place
+            .pipeline_reports("p", |it| it.phase == Some(Phase::Ready))
+            .await?;
 
-    let source = json!({ "name": "five", "connector": "datagen", "topic": "generated", "datagen": { "maxEvents": 5 } });
-    let patch = json!({ "spec": { "sources": [source] } });
-    place
-        .shell(&format!(
-            "kubectl patch rivvenconnect p --type merge -p '{patch}'"
-        ))
-        .await?;
-    let delivered = "kubectl wait job -l rivven.io/connect=p --for=condition=Complete --timeout=1s
+        let [audit, list, enforce] = blocks(PAGE, "Move a running cluster to logins")?;
+        let open = place.pods("shop").await?;
+        place.shell(&audit).await?;
+        place.restarted("shop", &open).await?;
+        rules_are(&place, "AuditMode").await?;
+        let (pods, door) = (
+            place.pods("shop").await?,
+            place.door("rivven-shop-0", names::CLIENT_PORT).await?,
+        );
+        let mut stranger = Client::connect(&door.address).await?;
+        write(&mut stranger).await?;
+        let listed = place.shell(&format!("! {list}")).await?;
+        println!("{listed}");
+        ensure!(
+            listed
+                .lines()
+                .any(|it| it.contains("(no login)") && it.contains(TOPIC))
+        );
+        place.shell(&enforce).await?;
+        rules_are(&place, "AsWanted").await?;
+        ensure!(write(&mut stranger).await.is_err());
+
+        let source = json!({ "name": "five", "connector": "datagen", "topic": "generated", "datagen": { "maxEvents": 5 } });
+        let patch = json!({ "spec": { "sources": [source] } });
+        place
+            .shell(&format!(
+                "kubectl patch rivvenconnect p --type merge -p '{patch}'"
+            ))
+            .await?;
+        let delivered =
+            "kubectl wait job -l rivven.io/connect=p --for=condition=Complete --timeout=1s
         kubectl logs deployment/rivven-connect-p -c rivven | grep -q event_type";
-    wait::until("the records in the sink", || async {
-        Ok(place.shell(delivered).await.ok())
-    })
-    .await?;
+        wait::until("the records in the sink", || async {
+            Ok(place.shell(delivered).await.ok())
+        })
+        .await?;
 
-    place.backup("shop").await?;
-    let restore = "kubectl wait rivvenbackup/quickstart --for=condition=Ready --timeout=3m
+        place.backup("shop").await?;
+        let restore = "kubectl wait rivvenbackup/quickstart --for=condition=Ready --timeout=3m
         kubectl rivven restore quickstart --topics orders-events --rename orders-events=again
         kubectl rivven rehearse shop";
-    let restored = place.shell(restore).await?;
-    ensure!(restored.contains("1 record was written"), "{restored}");
-    let listed = place.shell("! kubectl rivven refusals shop").await?;
-    ensure!(
-        listed.lines().skip(1).all(|it| it.contains("(no login)")),
-        "{listed}"
-    );
-    ensure!(place.pods("shop").await? == pods);
-    place.done().await
+        let restored = place.shell(restore).await?;
+        ensure!(restored.contains("1 record was written"), "{restored}");
+        let listed = place.shell("! kubectl rivven refusals shop").await?;
+        ensure!(
+            listed.lines().skip(1).all(|it| it.contains("(no login)")),
+            "{listed}"
+        );
+        ensure!(place.pods("shop").await? == pods);
+        place.done().await
+    }
 }

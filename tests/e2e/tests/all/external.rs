@@ -97,102 +97,107 @@ async fn a_record_is_written_through_a_node_port() -> Result<()> {
     place.done().await
 }
 
-#[tokio::test]
-async fn a_load_balancer_without_an_address_is_reported() -> Result<()> {
-    let place = Place::new("balancer").await?;
-    place.ready_cluster("x").await?;
-    let annotations = json!({ "lb.example/internal": "true" });
-    place
-        .change(
-            "x",
-            json!({ "externalAccess": { "type": "LoadBalancer", "annotations": annotations } }),
-        )
-        .await?;
-    let status = wait::until("ExternalAddressPending", || async {
-        let status = place.status("x").await?;
-        let pending = status
-            .blocked_by
-            .iter()
-            .any(|blocked| blocked.reason == "ExternalAddressPending");
-        Ok((pending && status.phase == Some(Phase::Ready)).then_some(status))
-    })
-    .await?;
-    ensure!(
-        status
-            .brokers
-            .iter()
-            .all(|broker| broker.external.is_empty()),
-        "{:?}",
-        status.brokers
-    );
-    let made = service(&place).await?.context("a Service")?;
-    ensure!(
-        made.metadata
-            .annotations
-            .unwrap_or_default()
-            .get("lb.example/internal")
-            .is_some_and(|v| v == "true")
-    );
+mod long {
+    use super::*;
 
-    // Assign an address, as a load balancer controller would.
-    let given = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "198.51.100.7" }] } } });
-    let patch = kube::api::Patch::Merge(given);
-    place
-        .api::<Service>()
-        .patch_status("rivven-x-0-ext", &kube::api::PatchParams::default(), &patch)
+    #[tokio::test]
+    async fn a_load_balancer_without_an_address_is_reported() -> Result<()> {
+        let place = Place::new("balancer").await?;
+        place.ready_cluster("x").await?;
+        let annotations = json!({ "lb.example/internal": "true" });
+        place
+            .change(
+                "x",
+                json!({ "externalAccess": { "type": "LoadBalancer", "annotations": annotations } }),
+            )
+            .await?;
+        let status = wait::until("ExternalAddressPending", || async {
+            let status = place.status("x").await?;
+            let pending = status
+                .blocked_by
+                .iter()
+                .any(|blocked| blocked.reason == "ExternalAddressPending");
+            Ok((pending && status.phase == Some(Phase::Ready)).then_some(status))
+        })
         .await?;
-    wait::until("the address", || async {
-        Ok((external(&place).await? == ["198.51.100.7:9292"]).then_some(()))
-    })
-    .await?;
-    ensure!(place.as_wanted("x").await?.blocked_by.is_empty());
-    place.done().await
-}
+        ensure!(
+            status
+                .brokers
+                .iter()
+                .all(|broker| broker.external.is_empty()),
+            "{:?}",
+            status.brokers
+        );
+        let made = service(&place).await?.context("a Service")?;
+        ensure!(
+            made.metadata
+                .annotations
+                .unwrap_or_default()
+                .get("lb.example/internal")
+                .is_some_and(|v| v == "true")
+        );
 
-#[tokio::test]
-async fn an_ingress_is_created_and_deleted() -> Result<()> {
-    let place = Place::new("ingress").await?;
-    let wanted = json!({
-        "host": "rivven.example.com", "className": "nginx", "tlsSecretName": "rivven-tls",
-        "annotations": { "cert-manager.io/cluster-issuer": "letsencrypt" },
-    });
-    place
-        .cluster(
-            "x",
-            json!({ "metrics": { "enabled": false }, "ingress": wanted }),
-        )
+        // Assign an address, as a load balancer controller would.
+        let given =
+            json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "198.51.100.7" }] } } });
+        let patch = kube::api::Patch::Merge(given);
+        place
+            .api::<Service>()
+            .patch_status("rivven-x-0-ext", &kube::api::PatchParams::default(), &patch)
+            .await?;
+        wait::until("the address", || async {
+            Ok((external(&place).await? == ["198.51.100.7:9292"]).then_some(()))
+        })
         .await?;
-    place.as_wanted("x").await?;
+        ensure!(place.as_wanted("x").await?.blocked_by.is_empty());
+        place.done().await
+    }
 
-    let made: Value = json!(place.get::<Ingress>("rivven-x").await?);
-    let backend = json!({ "service": { "name": "rivven-x", "port": { "number": 9090 } } });
-    ensure!(made["spec"]["ingressClassName"] == "nginx", "{made}");
-    ensure!(
-        made["spec"]["tls"]
-            == json!([{ "hosts": ["rivven.example.com"], "secretName": "rivven-tls" }]),
-        "{made}"
-    );
-    ensure!(
-        made["spec"]["rules"][0]["host"] == "rivven.example.com",
-        "{made}"
-    );
-    ensure!(
-        made["spec"]["rules"][0]["http"]["paths"][0]["backend"] == backend,
-        "{made}"
-    );
-    ensure!(
-        made["metadata"]["annotations"]["cert-manager.io/cluster-issuer"] == "letsencrypt",
-        "{made}"
-    );
-    let ports: Value = json!(place.get::<Service>("rivven-x").await?.spec)["ports"].clone();
-    ensure!(
-        ports
-            .as_array()
-            .is_some_and(|ports| ports.iter().any(|port| port["port"] == 9090)),
-        "{ports}"
-    );
-    place.change("x", json!({ "ingress": null })).await?;
-    place.gone::<Ingress>("rivven-x").await?;
-    place.as_wanted("x").await?;
-    place.done().await
+    #[tokio::test]
+    async fn an_ingress_is_created_and_deleted() -> Result<()> {
+        let place = Place::new("ingress").await?;
+        let wanted = json!({
+            "host": "rivven.example.com", "className": "nginx", "tlsSecretName": "rivven-tls",
+            "annotations": { "cert-manager.io/cluster-issuer": "letsencrypt" },
+        });
+        place
+            .cluster(
+                "x",
+                json!({ "metrics": { "enabled": false }, "ingress": wanted }),
+            )
+            .await?;
+        place.as_wanted("x").await?;
+
+        let made: Value = json!(place.get::<Ingress>("rivven-x").await?);
+        let backend = json!({ "service": { "name": "rivven-x", "port": { "number": 9090 } } });
+        ensure!(made["spec"]["ingressClassName"] == "nginx", "{made}");
+        ensure!(
+            made["spec"]["tls"]
+                == json!([{ "hosts": ["rivven.example.com"], "secretName": "rivven-tls" }]),
+            "{made}"
+        );
+        ensure!(
+            made["spec"]["rules"][0]["host"] == "rivven.example.com",
+            "{made}"
+        );
+        ensure!(
+            made["spec"]["rules"][0]["http"]["paths"][0]["backend"] == backend,
+            "{made}"
+        );
+        ensure!(
+            made["metadata"]["annotations"]["cert-manager.io/cluster-issuer"] == "letsencrypt",
+            "{made}"
+        );
+        let ports: Value = json!(place.get::<Service>("rivven-x").await?.spec)["ports"].clone();
+        ensure!(
+            ports
+                .as_array()
+                .is_some_and(|ports| ports.iter().any(|port| port["port"] == 9090)),
+            "{ports}"
+        );
+        place.change("x", json!({ "ingress": null })).await?;
+        place.gone::<Ingress>("rivven-x").await?;
+        place.as_wanted("x").await?;
+        place.done().await
+    }
 }

@@ -148,107 +148,6 @@ async fn a_cluster_and_a_topic_become_ready_carry_a_record_and_are_deleted() -> 
 }
 
 #[tokio::test]
-async fn three_brokers_of_a_standalone_version_are_refused_and_nothing_is_created() -> Result<()> {
-    let place = Place::new("refused").await?;
-    place.cluster("three", json!({ "replicas": 3 })).await?;
-    let cluster = place.cluster_is("three", Phase::Pending).await?;
-    let status = cluster.status.context("a status")?;
-    ensure!(
-        status.reason.as_deref() == Some("BrokerCannotCluster"),
-        "{status:?}"
-    );
-    let message = status.message.context("a message")?;
-    ensure!(
-        message.contains("set replicas to 1"),
-        "it says what to do: {message}"
-    );
-    ensure!(
-        place.list::<StatefulSet>().await?.is_empty(),
-        "no StatefulSet"
-    );
-    ensure!(place.list::<Service>().await?.is_empty(), "no Service");
-
-    // Once the spec is fixed, the cluster becomes Ready without further action.
-    place.change("three", json!({ "replicas": 1 })).await?;
-    place.cluster_is("three", Phase::Ready).await?;
-
-    // After a refused change, a running cluster keeps its phase and its workload.
-    place.resize("three", "10Mi").await?;
-    let cluster = wait::until("SpecAccepted=False", || async {
-        let cluster = place.get::<RivvenCluster>("three").await?;
-        let refused = cluster.status.iter().flat_map(|s| &s.conditions).any(|c| {
-            c.type_ == "SpecAccepted" && c.status == "False" && c.reason == "StorageShrinkRefused"
-        });
-        Ok(refused.then_some(cluster))
-    })
-    .await?;
-    ensure!(
-        cluster.status.and_then(|s| s.phase) == Some(Phase::Ready),
-        "it keeps serving"
-    );
-    place.done().await
-}
-
-#[tokio::test]
-async fn a_changed_setting_restarts_the_broker_and_topic_configs_are_reapplied() -> Result<()> {
-    let place = Place::new("upgrade").await?;
-    place.cluster("up", json!({})).await?;
-    place
-        .topic(
-            "events",
-            "up",
-            json!({ "config": { "retentionMs": 60_000 } }),
-        )
-        .await?;
-    place.topic_is("events", Phase::Ready).await?;
-    let before = place.get::<Pod>("rivven-up-0").await?.uid();
-    let mut connection = place.connect("rivven-up-0").await?;
-    let offset = connection
-        .publish_to_partition("events", 0, None::<&[u8]>, &b"before"[..])
-        .await?;
-    drop(connection);
-
-    let (seen, watch) = phases(&place, "up");
-    place
-        .change("up", json!({ "config": { "idleTimeoutSeconds": 300 } }))
-        .await?;
-
-    wait::until("another pod", || async {
-        Ok(place
-            .find::<Pod>("rivven-up-0")
-            .await?
-            .filter(|pod| pod.uid() != before))
-    })
-    .await?;
-    place.cluster_is("up", Phase::Ready).await?;
-    watch.abort();
-    let seen = seen.lock().unwrap().clone();
-    ensure!(
-        seen.contains(&Phase::Upgrading),
-        "an asked-for restart is an upgrade: {seen:?}"
-    );
-
-    // The released broker loses topic configurations on restart, so the operator applies them again.
-    wait::until("the configuration applied again", || async {
-        let mut connection = place.connect("rivven-up-0").await?;
-        let mut configs = connection.describe_topic_configs(&["events"]).await?;
-        Ok(configs
-            .remove("events")
-            .and_then(|c| c.get("retention.ms").cloned())
-            .filter(|ms| ms == "60000"))
-    })
-    .await?;
-    let mut connection = place.connect("rivven-up-0").await?;
-    let records = connection.consume("events", 0, offset, 1).await?;
-    ensure!(
-        records.len() == 1 && records[0].value.as_ref() == b"before",
-        "the record is still there"
-    );
-    drop(connection);
-    place.done().await
-}
-
-#[tokio::test]
 async fn foreign_objects_are_never_written_or_deleted() -> Result<()> {
     let place = Place::new("foreign").await?;
     let foreign = json!({ "metadata": { "name": "rivven-mine-config", "labels": {
@@ -309,34 +208,145 @@ async fn foreign_objects_are_never_written_or_deleted() -> Result<()> {
     place.done().await
 }
 
-#[tokio::test]
-async fn a_killed_broker_is_detected_and_recovers() -> Result<()> {
-    let place = Place::new("heal").await?;
-    place.ready_cluster("h").await?;
-    // Other tests need the node, so delete only the broker's pod, as Kubernetes would after a node loss.
-    let [find, delete] = on_call("A node is lost")?;
-    let find = find.replace("rivven-x", "rivven-h");
-    ensure!(
-        !delete.contains(['\n', '#', ';']),
-        "--dry-run must apply to all of {delete}"
-    );
-    place
-        .shell(&format!("{find}\n{delete} --dry-run=server"))
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn three_brokers_of_a_standalone_version_are_refused_and_nothing_is_created() -> Result<()>
+    {
+        let place = Place::new("refused").await?;
+        place.cluster("three", json!({ "replicas": 3 })).await?;
+        let cluster = place.cluster_is("three", Phase::Pending).await?;
+        let status = cluster.status.context("a status")?;
+        ensure!(
+            status.reason.as_deref() == Some("BrokerCannotCluster"),
+            "{status:?}"
+        );
+        let message = status.message.context("a message")?;
+        ensure!(
+            message.contains("set replicas to 1"),
+            "it says what to do: {message}"
+        );
+        ensure!(
+            place.list::<StatefulSet>().await?.is_empty(),
+            "no StatefulSet"
+        );
+        ensure!(place.list::<Service>().await?.is_empty(), "no Service");
+
+        // Once the spec is fixed, the cluster becomes Ready without further action.
+        place.change("three", json!({ "replicas": 1 })).await?;
+        place.cluster_is("three", Phase::Ready).await?;
+
+        // After a refused change, a running cluster keeps its phase and its workload.
+        place.resize("three", "10Mi").await?;
+        let cluster = wait::until("SpecAccepted=False", || async {
+            let cluster = place.get::<RivvenCluster>("three").await?;
+            let refused = cluster.status.iter().flat_map(|s| &s.conditions).any(|c| {
+                c.type_ == "SpecAccepted"
+                    && c.status == "False"
+                    && c.reason == "StorageShrinkRefused"
+            });
+            Ok(refused.then_some(cluster))
+        })
         .await?;
-    let (seen, watch) = phases(&place, "h");
-    wait::until("the watch sees Ready", || async {
-        Ok(seen.lock().unwrap().contains(&Phase::Ready).then_some(()))
-    })
-    .await?;
-    place
-        .api::<Pod>()
-        .delete("rivven-h-0", &DeleteParams::default().grace_period(0))
+        ensure!(
+            cluster.status.and_then(|s| s.phase) == Some(Phase::Ready),
+            "it keeps serving"
+        );
+        place.done().await
+    }
+
+    #[tokio::test]
+    async fn a_changed_setting_restarts_the_broker_and_topic_configs_are_reapplied() -> Result<()> {
+        let place = Place::new("upgrade").await?;
+        place.cluster("up", json!({})).await?;
+        place
+            .topic(
+                "events",
+                "up",
+                json!({ "config": { "retentionMs": 60_000 } }),
+            )
+            .await?;
+        place.topic_is("events", Phase::Ready).await?;
+        let before = place.get::<Pod>("rivven-up-0").await?.uid();
+        let mut connection = place.connect("rivven-up-0").await?;
+        let offset = connection
+            .publish_to_partition("events", 0, None::<&[u8]>, &b"before"[..])
+            .await?;
+        drop(connection);
+
+        let (seen, watch) = phases(&place, "up");
+        place
+            .change("up", json!({ "config": { "idleTimeoutSeconds": 300 } }))
+            .await?;
+
+        wait::until("another pod", || async {
+            Ok(place
+                .find::<Pod>("rivven-up-0")
+                .await?
+                .filter(|pod| pod.uid() != before))
+        })
         .await?;
-    wait::until("Degraded, then Ready", || async {
-        let seen = seen.lock().unwrap();
-        Ok((seen.contains(&Phase::Degraded) && seen.last() == Some(&Phase::Ready)).then_some(()))
-    })
-    .await?;
-    watch.abort();
-    place.done().await
+        place.cluster_is("up", Phase::Ready).await?;
+        watch.abort();
+        let seen = seen.lock().unwrap().clone();
+        ensure!(
+            seen.contains(&Phase::Upgrading),
+            "an asked-for restart is an upgrade: {seen:?}"
+        );
+
+        // The released broker loses topic configurations on restart, so the operator applies them again.
+        wait::until("the configuration applied again", || async {
+            let mut connection = place.connect("rivven-up-0").await?;
+            let mut configs = connection.describe_topic_configs(&["events"]).await?;
+            Ok(configs
+                .remove("events")
+                .and_then(|c| c.get("retention.ms").cloned())
+                .filter(|ms| ms == "60000"))
+        })
+        .await?;
+        let mut connection = place.connect("rivven-up-0").await?;
+        let records = connection.consume("events", 0, offset, 1).await?;
+        ensure!(
+            records.len() == 1 && records[0].value.as_ref() == b"before",
+            "the record is still there"
+        );
+        drop(connection);
+        place.done().await
+    }
+
+    #[tokio::test]
+    async fn a_killed_broker_is_detected_and_recovers() -> Result<()> {
+        let place = Place::new("heal").await?;
+        place.ready_cluster("h").await?;
+        // Other tests need the node, so delete only the broker's pod, as Kubernetes would after a node loss.
+        let [find, delete] = on_call("A node is lost")?;
+        let find = find.replace("rivven-x", "rivven-h");
+        ensure!(
+            !delete.contains(['\n', '#', ';']),
+            "--dry-run must apply to all of {delete}"
+        );
+        place
+            .shell(&format!("{find}\n{delete} --dry-run=server"))
+            .await?;
+        let (seen, watch) = phases(&place, "h");
+        wait::until("the watch sees Ready", || async {
+            Ok(seen.lock().unwrap().contains(&Phase::Ready).then_some(()))
+        })
+        .await?;
+        place
+            .api::<Pod>()
+            .delete("rivven-h-0", &DeleteParams::default().grace_period(0))
+            .await?;
+        wait::until("Degraded, then Ready", || async {
+            let seen = seen.lock().unwrap();
+            Ok(
+                (seen.contains(&Phase::Degraded) && seen.last() == Some(&Phase::Ready))
+                    .then_some(()),
+            )
+        })
+        .await?;
+        watch.abort();
+        place.done().await
+    }
 }

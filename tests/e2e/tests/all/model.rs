@@ -6,7 +6,14 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{Api, DeleteParams, PostParams};
 use kube::{Client, ResourceExt};
 use rivven_e2e::{Place, wait};
-use rivven_sim::conformance;
+
+#[path = "../../../sim/tests/all/conformance/mod.rs"]
+#[allow(
+    dead_code,
+    unused_imports,
+    reason = "the tests of the model use the rest"
+)]
+mod conformance;
 
 /// Installs the CRD that the checks use, and waits until it is established.
 async fn serve_kind(client: &Client) -> Result<CustomResourceDefinition> {

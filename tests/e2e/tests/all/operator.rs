@@ -113,61 +113,6 @@ async fn life(after: Duration) -> Result<Value> {
     Ok(world)
 }
 
-/// Tests one kill time. The tests in `tests/model` cover every kill time.
-#[tokio::test]
-async fn a_killed_operator_converges_to_the_same_state() -> Result<()> {
-    const AFTER: Duration = Duration::from_millis(400);
-    let place = applied("calm", json!({})).await?;
-    let calm = ready(&place).await?;
-    place.done().await?;
-    let ended = life(AFTER).await?;
-    ensure!(
-        ended == calm,
-        "killed after {AFTER:?}: {ended:#} instead of {calm:#}"
-    );
-    Ok(())
-}
-
-#[tokio::test]
-async fn one_of_two_replicas_leads_and_the_other_takes_over() -> Result<()> {
-    let place = Place::with_operator("two", &["replicas=2"]).await?;
-    let operator = place.operator()?;
-    let pods = operator.pods().await?;
-    ensure!(pods.len() == 2, "two pods");
-    let leases = Api::<Lease>::namespaced(place.client.clone(), &operator.namespace);
-    let holder = leases
-        .get(operator::RELEASE)
-        .await?
-        .spec
-        .and_then(|spec| spec.holder_identity)
-        .context("a holder")?;
-    let leader = pods
-        .iter()
-        .find(|pod| holder.starts_with(&pod.name_any()))
-        .context("the leader is one of them")?;
-    let api = Api::<Pod>::namespaced(place.client.clone(), &operator.namespace);
-    let began = Instant::now();
-    api.delete(&leader.name_any(), &DeleteParams::default())
-        .await?;
-    place.cluster("t", json!({})).await?;
-    wait::until("another holder", || async {
-        let now = leases
-            .get(operator::RELEASE)
-            .await?
-            .spec
-            .and_then(|spec| spec.holder_identity)
-            .unwrap_or_default();
-        Ok((!now.is_empty() && now != holder).then_some(()))
-    })
-    .await?;
-    println!(
-        "a leader that is told to stop hands over after {:.1} s",
-        began.elapsed().as_secs_f64()
-    );
-    place.cluster_is("t", Phase::Ready).await?;
-    place.done().await
-}
-
 #[tokio::test]
 async fn an_out_of_cluster_operator_reaches_brokers_through_the_api_server() -> Result<()> {
     let place = Place::bare("outside", "restricted").await?;
@@ -194,4 +139,63 @@ async fn an_out_of_cluster_operator_reaches_brokers_through_the_api_server() -> 
     place.delete_cluster("o").await?;
     outside.kill().await?;
     place.done().await
+}
+
+mod long {
+    use super::*;
+
+    /// Tests one kill time. The tests in `tests/model` cover every kill time.
+    #[tokio::test]
+    async fn a_killed_operator_converges_to_the_same_state() -> Result<()> {
+        const AFTER: Duration = Duration::from_millis(400);
+        let place = applied("calm", json!({})).await?;
+        let calm = ready(&place).await?;
+        place.done().await?;
+        let ended = life(AFTER).await?;
+        ensure!(
+            ended == calm,
+            "killed after {AFTER:?}: {ended:#} instead of {calm:#}"
+        );
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn one_of_two_replicas_leads_and_the_other_takes_over() -> Result<()> {
+        let place = Place::with_operator("two", &["replicas=2"]).await?;
+        let operator = place.operator()?;
+        let pods = operator.pods().await?;
+        ensure!(pods.len() == 2, "two pods");
+        let leases = Api::<Lease>::namespaced(place.client.clone(), &operator.namespace);
+        let holder = leases
+            .get(operator::RELEASE)
+            .await?
+            .spec
+            .and_then(|spec| spec.holder_identity)
+            .context("a holder")?;
+        let leader = pods
+            .iter()
+            .find(|pod| holder.starts_with(&pod.name_any()))
+            .context("the leader is one of them")?;
+        let api = Api::<Pod>::namespaced(place.client.clone(), &operator.namespace);
+        let began = Instant::now();
+        api.delete(&leader.name_any(), &DeleteParams::default())
+            .await?;
+        place.cluster("t", json!({})).await?;
+        wait::until("another holder", || async {
+            let now = leases
+                .get(operator::RELEASE)
+                .await?
+                .spec
+                .and_then(|spec| spec.holder_identity)
+                .unwrap_or_default();
+            Ok((!now.is_empty() && now != holder).then_some(()))
+        })
+        .await?;
+        println!(
+            "a leader that is told to stop hands over after {:.1} s",
+            began.elapsed().as_secs_f64()
+        );
+        place.cluster_is("t", Phase::Ready).await?;
+        place.done().await
+    }
 }

@@ -7,38 +7,6 @@ use rivven_operator::api::{Phase, RivvenCluster};
 use serde_json::json;
 
 #[tokio::test]
-async fn a_quota_error_is_reported_in_the_status() -> Result<()> {
-    let place = Place::new("quota").await?;
-
-    let quota = json!({ "metadata": { "name": "no-pods" }, "spec": { "hard": { "pods": "0" } } });
-    place.create::<ResourceQuota>(quota).await?;
-    wait::until("the quota is counted", || async {
-        let status = place.get::<ResourceQuota>("no-pods").await?.status;
-        Ok(status.and_then(|status| status.hard))
-    })
-    .await?;
-    let made = place.cluster("x", json!({})).await?;
-    let unseen = made.status.and_then(|status| status.observed_generation);
-    ensure!(
-        unseen == Some(-1),
-        "a new object seems to be up to date: {unseen:?}"
-    );
-    let status = place.cluster_reports("x", "PodRefused").await?;
-    let message = status.message.unwrap_or_default();
-    ensure!(message.contains("exceeded quota: no-pods"), "{message}");
-    let stalled = status
-        .conditions
-        .iter()
-        .any(|condition| condition.type_ == "Stalled" && condition.status == "True");
-    ensure!(stalled, "{:?}", status.conditions);
-
-    place.delete::<ResourceQuota>("no-pods").await?;
-    place.cluster_is("x", Phase::Ready).await?;
-    place.delete::<RivvenCluster>("x").await?;
-    place.done().await
-}
-
-#[tokio::test]
 async fn the_only_broker_keeps_running_if_its_new_pod_cannot_start() -> Result<()> {
     let place = Place::new("successor").await?;
     let memory =
@@ -110,4 +78,41 @@ async fn the_only_broker_keeps_running_if_its_new_pod_cannot_start() -> Result<(
     place.shell("kubectl wait pod/rivven-x-0 --timeout=3m --for=jsonpath='{.status.containerStatuses[0].resources.limits.memory}=900Mi'").await?;
     ensure!(place.pods("x").await?["rivven-x-0"] == before["rivven-x-0"]);
     place.done().await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_quota_error_is_reported_in_the_status() -> Result<()> {
+        let place = Place::new("quota").await?;
+
+        let quota =
+            json!({ "metadata": { "name": "no-pods" }, "spec": { "hard": { "pods": "0" } } });
+        place.create::<ResourceQuota>(quota).await?;
+        wait::until("the quota is counted", || async {
+            let status = place.get::<ResourceQuota>("no-pods").await?.status;
+            Ok(status.and_then(|status| status.hard))
+        })
+        .await?;
+        let made = place.cluster("x", json!({})).await?;
+        let unseen = made.status.and_then(|status| status.observed_generation);
+        ensure!(
+            unseen == Some(-1),
+            "a new object seems to be up to date: {unseen:?}"
+        );
+        let status = place.cluster_reports("x", "PodRefused").await?;
+        let message = status.message.unwrap_or_default();
+        ensure!(message.contains("exceeded quota: no-pods"), "{message}");
+        let stalled = status
+            .conditions
+            .iter()
+            .any(|condition| condition.type_ == "Stalled" && condition.status == "True");
+        ensure!(stalled, "{:?}", status.conditions);
+
+        place.delete::<ResourceQuota>("no-pods").await?;
+        place.cluster_is("x", Phase::Ready).await?;
+        place.delete::<RivvenCluster>("x").await?;
+        place.done().await
+    }
 }

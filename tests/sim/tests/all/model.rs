@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_sim::{Sim, conformance};
+use rivven_sim::Sim;
 use serde_json::json;
+
+use crate::conformance;
 
 #[tokio::test(start_paused = true)]
 async fn the_simulator_behaves_like_an_api_server() {

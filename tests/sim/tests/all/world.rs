@@ -1,6 +1,6 @@
 //! Tests the simulated controllers: pods, volumes, disruption budgets, and namespace and CRD deletion.
 
-use rivven_sim::{Behaviour, Sim, VolumeBehaviour, conformance};
+use rivven_sim::{Behaviour, Sim, VolumeBehaviour};
 use rivven_test_support::seed::seed;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ const CRDS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 
 fn with_set(seed: u64, replicas: i64) -> Sim {
     let sim = Sim::new(seed);
-    let mut set = conformance::stateful_set("set", replicas, "image:1");
+    let mut set = crate::conformance::stateful_set("set", replicas, "image:1");
     set["apiVersion"] = "apps/v1".into();
     set["kind"] = "StatefulSet".into();
     sim.apply(set);
@@ -183,7 +183,7 @@ fn a_claim_in_use_survives_deletion_and_a_pdb_counts_allowed_disruptions() {
 #[test]
 fn deleting_a_namespace_or_crd_deletes_its_contents() {
     let sim = Sim::new(1);
-    sim.apply(conformance::crd());
+    sim.apply(crate::conformance::crd());
     sim.apply(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "n" } }));
     let probe = |namespace: &str| {
         let meta = json!({ "name": "p", "namespace": namespace, "finalizers": ["conformance.rivven.io/held"] });

@@ -81,13 +81,31 @@ fn containers_and_other_systems_are_refused() {
 }
 
 #[test]
-fn only_the_demo_with_micromamba_needs_no_go() {
-    let mut machine = debian();
-    machine.go_version.clear();
-    assert_reports(Task::Demo, &machine, &["Go 1."]);
-    machine.programs.push("micromamba");
-    assert_reports(Task::Demo, &machine, &[]);
-    assert_reports(Task::Test, &machine, &["Go 1."]);
+fn the_demo_without_root_runs_on_any_linux() {
+    let laptop = Machine {
+        platform: "linux aarch64".to_owned(),
+        process: "Uid:\t1000\n".to_owned(),
+        programs: vec!["micromamba"],
+        cache: Some(Cache {
+            path: "/home/Ada Lovelace/.cache".into(),
+            file_system: "overlay".to_owned(),
+            ..debian().cache.unwrap()
+        }),
+        ..Machine::default()
+    };
+    assert_reports(Task::DemoWithoutRoot, &laptop, &[]);
+    assert_reports(Task::Demo, &laptop, &["Debian or Ubuntu"]);
+}
+
+#[test]
+fn no_task_needs_go_beside_micromamba() {
+    for task in [Task::DemoWithoutRoot, Task::Demo, Task::Test] {
+        let mut machine = debian();
+        machine.go_version.clear();
+        assert_reports(task, &machine, &["Go 1."]);
+        machine.programs.push("micromamba");
+        assert_reports(task, &machine, &[]);
+    }
     let module = include_str!("../../../../tests/cluster/modules/kubernetes/go.mod");
     assert!(module.contains(&format!("\ngo 1.{GO}\n")));
 }
@@ -124,6 +142,10 @@ fn only_tasks_that_start_a_cluster_are_checked() {
         ("down --name test", None),
         ("test --help", None),
         ("generate", None),
+        ("demo", Some(Task::DemoWithoutRoot)),
+        ("demo --pods containers", Some(Task::Demo)),
+        ("test --long model", Some(Task::Test)),
+        ("test rollout::", None),
     ] {
         assert_eq!(
             Task::of(&line.split(' ').collect::<Vec<_>>()),

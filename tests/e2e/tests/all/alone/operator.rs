@@ -12,63 +12,6 @@ use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_test_support::bounds;
 use serde_json::{Value, json};
 
-#[tokio::test]
-async fn a_cluster_becomes_ready_almost_as_fast_as_a_bare_pod() -> Result<()> {
-    operator::ensure(&[]).await?;
-    let place = Place::alone("quick").await?;
-    let (mut with, mut alone) = (Vec::new(), Vec::new());
-    for round in 0..5 {
-        let name = format!("r{round}");
-        let began = Instant::now();
-        place.cluster(&name, json!({})).await?;
-        let ready = ready_at(&place, &name).await?;
-        with.push(ready.duration_since(began));
-
-        // The baseline: the same StatefulSet under another name, without the operator.
-        let set = place.get::<StatefulSet>(&format!("rivven-{name}")).await?;
-        let text = serde_json::to_string(
-            &json!({ "metadata": { "name": format!("rivven-b{name}") }, "spec": set.spec }),
-        )?;
-        let mut bare: Value = serde_json::from_str(&text)?;
-        for pointer in [
-            "/spec/selector/matchLabels",
-            "/spec/template/metadata/labels",
-        ] {
-            bare.pointer_mut(pointer).context("labels")?["app.kubernetes.io/instance"] =
-                json!(format!("b{name}"));
-        }
-        bare["spec"]["template"]["metadata"]["labels"]["rivven.io/cluster"] =
-            json!(format!("b{name}"));
-        let began = Instant::now();
-        place.create::<StatefulSet>(bare).await?;
-
-        let pod = format!("rivven-b{name}-0");
-        wait::closely("the bare pod ready", || async {
-            let pod = place.find::<Pod>(&pod).await?;
-            let conditions = pod
-                .and_then(|pod| pod.status)
-                .and_then(|status| status.conditions)
-                .unwrap_or_default();
-            Ok(conditions
-                .iter()
-                .any(|c| c.type_ == "Ready" && c.status == "True")
-                .then_some(()))
-        })
-        .await?;
-        alone.push(began.elapsed());
-    }
-    println!("apply to Ready {with:.2?}, the StatefulSet alone {alone:.2?}");
-    // Take each median separately: a readiness probe that narrowly misses adds a second to either time.
-    let (with, alone) = (median(with), median(alone));
-    let ratio = with / alone;
-    println!(
-        "medians: apply to Ready {with:.2} s, the StatefulSet alone {alone:.2} s, ratio {ratio:.2}"
-    );
-    let most = bounds::limit(1.5, 4.0);
-    ensure!(ratio <= most, "at most {most} times: {ratio:.2}");
-    place.done().await
-}
-
 fn median(mut all: Vec<Duration>) -> f64 {
     all.sort();
     all[all.len() / 2].as_secs_f64()
@@ -110,4 +53,69 @@ async fn the_chart_passes_helm_test_and_can_be_upgraded_and_uninstalled() -> Res
         "their definitions are gone"
     );
     operator::ensure(&[]).await.map(drop)
+}
+
+mod long {
+    use super::*;
+
+    mod benchmark {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_cluster_becomes_ready_almost_as_fast_as_a_bare_pod() -> Result<()> {
+            operator::ensure(&[]).await?;
+            let place = Place::alone("quick").await?;
+            let (mut with, mut alone) = (Vec::new(), Vec::new());
+            for round in 0..5 {
+                let name = format!("r{round}");
+                let began = Instant::now();
+                place.cluster(&name, json!({})).await?;
+                let ready = ready_at(&place, &name).await?;
+                with.push(ready.duration_since(began));
+
+                // The baseline: the same StatefulSet under another name, without the operator.
+                let set = place.get::<StatefulSet>(&format!("rivven-{name}")).await?;
+                let text = serde_json::to_string(
+                    &json!({ "metadata": { "name": format!("rivven-b{name}") }, "spec": set.spec }),
+                )?;
+                let mut bare: Value = serde_json::from_str(&text)?;
+                for pointer in [
+                    "/spec/selector/matchLabels",
+                    "/spec/template/metadata/labels",
+                ] {
+                    bare.pointer_mut(pointer).context("labels")?["app.kubernetes.io/instance"] =
+                        json!(format!("b{name}"));
+                }
+                bare["spec"]["template"]["metadata"]["labels"]["rivven.io/cluster"] =
+                    json!(format!("b{name}"));
+                let began = Instant::now();
+                place.create::<StatefulSet>(bare).await?;
+
+                let pod = format!("rivven-b{name}-0");
+                wait::closely("the bare pod ready", || async {
+                    let pod = place.find::<Pod>(&pod).await?;
+                    let conditions = pod
+                        .and_then(|pod| pod.status)
+                        .and_then(|status| status.conditions)
+                        .unwrap_or_default();
+                    Ok(conditions
+                        .iter()
+                        .any(|c| c.type_ == "Ready" && c.status == "True")
+                        .then_some(()))
+                })
+                .await?;
+                alone.push(began.elapsed());
+            }
+            println!("apply to Ready {with:.2?}, the StatefulSet alone {alone:.2?}");
+            // Take each median separately: a readiness probe that narrowly misses adds a second to either time.
+            let (with, alone) = (median(with), median(alone));
+            let ratio = with / alone;
+            println!(
+                "medians: apply to Ready {with:.2} s, the StatefulSet alone {alone:.2} s, ratio {ratio:.2}"
+            );
+            let most = bounds::limit(1.5, 4.0);
+            ensure!(ratio <= most, "at most {most} times: {ratio:.2}");
+            place.done().await
+        }
+    }
 }

@@ -83,160 +83,6 @@ async fn restart_of(
 }
 
 #[tokio::test]
-async fn a_rollout_loses_nothing_and_adds_little_to_the_restarts_themselves() -> Result<()> {
-    operator::ensure(&[]).await?;
-    let place = Place::alone("rollout").await?;
-    let recovery = json!({ "env": [{ "name": "TEST_RECOVERY_MS", "value": RECOVERY }] });
-    let load = Load::on_three(&place, 3, PARTITIONS, recovery).await?;
-    let before = place.pods("x").await?;
-    let restarts = async {
-        let each = before
-            .iter()
-            .filter_map(|(pod, uid)| Some((names::ordinal("x", pod)?, uid)));
-        futures::future::try_join_all(each.map(|(ordinal, uid)| restart_of(&place, ordinal, uid)))
-            .await
-    };
-    let rolled = async {
-        place
-            .change("x", json!({ "config": { "logLevel": "debug" } }))
-            .await?;
-        let began = wait::closely("Upgrading", || async {
-            Ok((place.status("x").await?.phase == Some(Phase::Upgrading)).then(Instant::now))
-        })
-        .await?;
-        place.cluster_is("x", Phase::Ready).await?;
-        anyhow::Ok((began, Instant::now()))
-    };
-    let (restarts, rolled) = futures::future::try_join(restarts, rolled).await?;
-    let first = restarts
-        .iter()
-        .map(|(began, ..)| *began)
-        .min()
-        .context("a restart")?;
-    for (ordinal, (began, own, ready)) in restarts.iter().enumerate() {
-        let at = |after: &Duration| (*began + *after - first).as_secs_f64();
-        println!(
-            "broker {ordinal}: stops at {:.2} s, in sync at {:.2} s, ready at {:.2} s",
-            at(&Duration::ZERO),
-            at(own),
-            at(ready)
-        );
-    }
-    let own: f64 = restarts.iter().map(|(_, own, _)| own.as_secs_f64()).sum();
-    let ready: f64 = restarts.iter().map(|(.., ready)| ready.as_secs_f64()).sum();
-    let whole = (rolled.1 - rolled.0.min(first)).as_secs_f64();
-    println!(
-        "rollout of three: {whole:.2} s; the restarts until in sync {own:.2} s, ratio {:.2}; until their pods are ready {ready:.2} s, ratio {:.2}",
-        whole / own,
-        whole / ready,
-    );
-    let silence = load.finish("rollout").await?;
-    let after = place.pods("x").await?;
-    ensure!(
-        before
-            .iter()
-            .all(|(pod, uid)| after.get(pod).is_some_and(|now| now != uid)),
-        "each was restarted"
-    );
-    // Writes that waited for a restarting broker would stop for longer than its recovery.
-    let recovery = Duration::from_millis(RECOVERY.parse()?);
-    ensure!(
-        silence <= bounds::limit(ELECTION + Duration::from_secs(1), recovery),
-        "writes stopped for {silence:?}"
-    );
-    let most = bounds::limit(1.2, 2.0);
-    ensure!(
-        whole / own <= most,
-        "at most {most} times: {whole:.2} s of {own:.2} s"
-    );
-    place.done().await
-}
-
-#[tokio::test]
-async fn a_refused_change_is_reported_within_a_second_and_changes_nothing() -> Result<()> {
-    operator::ensure(&[]).await?;
-    let place = Place::alone("refused").await?;
-    place
-        .clustered(
-            "x",
-            json!({ "config": { "defaultReplicationFactor": 1, "minInsyncReplicas": 1 } }),
-        )
-        .await?;
-    place.cluster_is("x", Phase::Ready).await?;
-    place
-        .topic(
-            "orders",
-            "x",
-            json!({ "partitions": 1, "replicationFactor": 3 }),
-        )
-        .await?;
-    place.topic_is("orders", Phase::Ready).await?;
-    let before = place.pods("x").await?;
-    for (spec, back, reason) in [
-        (
-            json!({ "replicas": 2 }),
-            json!({ "replicas": 3 }),
-            "ScaleRefused",
-        ),
-        (
-            json!({ "storage": { "size": "1Mi" } }),
-            json!({ "storage": { "size": "320Mi" } }),
-            "StorageShrinkRefused",
-        ),
-        (
-            json!({ "version": "0.0.9" }),
-            json!({ "version": "0.1.0" }),
-            "BrokerCannotCluster",
-        ),
-        (
-            json!({ "version": "0.4.0" }),
-            json!({ "version": "0.1.0" }),
-            "VersionSkipRefused",
-        ),
-        (
-            json!({ "storage": { "storageClassName": "other" } }),
-            json!({ "storage": { "storageClassName": "" } }),
-            "StorageClassChangeRefused",
-        ),
-        (
-            json!({ "maintenanceWindows": [{ "schedule": "0 2 31 2 *", "durationMinutes": 60 }] }),
-            json!({ "maintenanceWindows": null }),
-            "InvalidSpec",
-        ),
-    ] {
-        let began = Instant::now();
-        place.change("x", spec).await?;
-        let seen = wait::closely(reason, || async {
-            let status = place.status("x").await?;
-            Ok((status.reason.as_deref() == Some(reason)).then_some(status))
-        })
-        .await?;
-        println!("{reason}: seen after {} ms", began.elapsed().as_millis());
-        ensure!(
-            began.elapsed() <= Duration::from_secs(bounds::limit(1, 20)),
-            "{reason}: seen after {:?}",
-            began.elapsed()
-        );
-        ensure!(
-            seen.phase == Some(Phase::Ready) && seen.ready.as_deref() == Some("3/3"),
-            "{seen:?}"
-        );
-        let message = seen.message.unwrap_or_default();
-        ensure!(
-            reason != "ScaleRefused" || message.contains("orders/0") && message.contains('3'),
-            "{message}"
-        );
-        place.change("x", back).await?;
-        wait::until("accepted again", || async {
-            Ok((place.status("x").await?.reason.as_deref() == Some("AsWanted")).then_some(()))
-        })
-        .await?;
-    }
-    ensure!(place.pods("x").await? == before, "no broker was touched");
-    place.done().await
-}
-
-#[tokio::test]
 async fn a_node_drain_evicts_only_one_broker_and_loses_no_acknowledged_record() -> Result<()> {
     operator::ensure(&[]).await?;
     let place = Place::alone("drained").await?;
@@ -298,58 +144,228 @@ async fn run(program: String, args: &[&str]) -> Result<()> {
     rivven_e2e::commands::output(&mut command).await.map(drop)
 }
 
-#[tokio::test]
-async fn every_node_is_drained_in_turn_and_nothing_is_lost() -> Result<()> {
-    const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
-    operator::ensure(&[]).await?;
-    let (root, bin) = (
-        rivven_e2e::variable("RIVVEN_E2E_ROOT")?,
-        rivven_e2e::variable("RIVVEN_BIN")?,
-    );
-    for number in ["2", "3"] {
-        run(format!("{root}/tests/cluster/node.sh"), &[number]).await?;
-    }
-    let nodes = kube::Api::<Node>::all(rivven_e2e::client().await?);
-    for node in NODES {
-        nodes.uncordon(node).await?;
-    }
-    let drained = async {
-        let place = Place::alone("drains").await?;
-        let load = Load::on_three(&place, 3, PARTITIONS, json!({})).await?;
-        let spread: BTreeSet<String> = nodes_of(&place).await?.into_values().collect();
-        ensure!(spread.len() == 3, "brokers run apart: {spread:?}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_node_is_drained_in_turn_and_nothing_is_lost() -> Result<()> {
+        const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+        operator::ensure(&[]).await?;
+        let (root, bin) = (
+            rivven_e2e::variable("RIVVEN_E2E_ROOT")?,
+            rivven_e2e::variable("RIVVEN_BIN")?,
+        );
+        for number in ["2", "3"] {
+            run(format!("{root}/tests/cluster/node.sh"), &[number]).await?;
+        }
+        let nodes = kube::Api::<Node>::all(rivven_e2e::client().await?);
         for node in NODES {
-            let (began, selector) = (Instant::now(), "--pod-selector=rivven.io/cluster=x");
-            run(
-                format!("{bin}/kubectl"),
-                &[
-                    "drain",
-                    node,
-                    selector,
-                    "--delete-emptydir-data",
-                    "--timeout=2m",
-                ],
-            )
-            .await?;
-            place.as_wanted("x").await?;
-            ensure!(
-                nodes_of(&place).await?.values().all(|other| other != node),
-                "{node} is empty"
-            );
-            println!(
-                "{node} drained: {:.2} s until as wanted",
-                began.elapsed().as_secs_f64()
-            );
             nodes.uncordon(node).await?;
         }
-        load.finish("three nodes drained in turn").await?;
-        place.done().await
+        let drained = async {
+            let place = Place::alone("drains").await?;
+            let load = Load::on_three(&place, 3, PARTITIONS, json!({})).await?;
+            let spread: BTreeSet<String> = nodes_of(&place).await?.into_values().collect();
+            ensure!(spread.len() == 3, "brokers run apart: {spread:?}");
+            for node in NODES {
+                let (began, selector) = (Instant::now(), "--pod-selector=rivven.io/cluster=x");
+                run(
+                    format!("{bin}/kubectl"),
+                    &[
+                        "drain",
+                        node,
+                        selector,
+                        "--delete-emptydir-data",
+                        "--timeout=2m",
+                    ],
+                )
+                .await?;
+                place.as_wanted("x").await?;
+                ensure!(
+                    nodes_of(&place).await?.values().all(|other| other != node),
+                    "{node} is empty"
+                );
+                println!(
+                    "{node} drained: {:.2} s until as wanted",
+                    began.elapsed().as_secs_f64()
+                );
+                nodes.uncordon(node).await?;
+            }
+            load.finish("three nodes drained in turn").await?;
+            place.done().await
+        }
+        .await;
+        // Even after a failure, leave only the first node schedulable for the other tests.
+        nodes.uncordon(NODES[0]).await?;
+        for node in &NODES[1..] {
+            nodes.cordon(node).await?;
+        }
+        drained
     }
-    .await;
-    // Even after a failure, leave only the first node schedulable for the other tests.
-    nodes.uncordon(NODES[0]).await?;
-    for node in &NODES[1..] {
-        nodes.cordon(node).await?;
+
+    mod benchmark {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_rollout_loses_nothing_and_adds_little_to_the_restarts_themselves() -> Result<()>
+        {
+            operator::ensure(&[]).await?;
+            let place = Place::alone("rollout").await?;
+            let recovery = json!({ "env": [{ "name": "TEST_RECOVERY_MS", "value": RECOVERY }] });
+            let load = Load::on_three(&place, 3, PARTITIONS, recovery).await?;
+            let before = place.pods("x").await?;
+            let restarts = async {
+                let each = before
+                    .iter()
+                    .filter_map(|(pod, uid)| Some((names::ordinal("x", pod)?, uid)));
+                futures::future::try_join_all(
+                    each.map(|(ordinal, uid)| restart_of(&place, ordinal, uid)),
+                )
+                .await
+            };
+            let rolled = async {
+                place
+                    .change("x", json!({ "config": { "logLevel": "debug" } }))
+                    .await?;
+                let began = wait::closely("Upgrading", || async {
+                    Ok((place.status("x").await?.phase == Some(Phase::Upgrading))
+                        .then(Instant::now))
+                })
+                .await?;
+                place.cluster_is("x", Phase::Ready).await?;
+                anyhow::Ok((began, Instant::now()))
+            };
+            let (restarts, rolled) = futures::future::try_join(restarts, rolled).await?;
+            let first = restarts
+                .iter()
+                .map(|(began, ..)| *began)
+                .min()
+                .context("a restart")?;
+            for (ordinal, (began, own, ready)) in restarts.iter().enumerate() {
+                let at = |after: &Duration| (*began + *after - first).as_secs_f64();
+                println!(
+                    "broker {ordinal}: stops at {:.2} s, in sync at {:.2} s, ready at {:.2} s",
+                    at(&Duration::ZERO),
+                    at(own),
+                    at(ready)
+                );
+            }
+            let own: f64 = restarts.iter().map(|(_, own, _)| own.as_secs_f64()).sum();
+            let ready: f64 = restarts.iter().map(|(.., ready)| ready.as_secs_f64()).sum();
+            let whole = (rolled.1 - rolled.0.min(first)).as_secs_f64();
+            println!(
+                "rollout of three: {whole:.2} s; the restarts until in sync {own:.2} s, ratio {:.2}; until their pods are ready {ready:.2} s, ratio {:.2}",
+                whole / own,
+                whole / ready,
+            );
+            let silence = load.finish("rollout").await?;
+            let after = place.pods("x").await?;
+            ensure!(
+                before
+                    .iter()
+                    .all(|(pod, uid)| after.get(pod).is_some_and(|now| now != uid)),
+                "each was restarted"
+            );
+            // Writes that waited for a restarting broker would stop for longer than its recovery.
+            let recovery = Duration::from_millis(RECOVERY.parse()?);
+            ensure!(
+                silence <= bounds::limit(ELECTION + Duration::from_secs(1), recovery),
+                "writes stopped for {silence:?}"
+            );
+            let most = bounds::limit(1.2, 2.0);
+            ensure!(
+                whole / own <= most,
+                "at most {most} times: {whole:.2} s of {own:.2} s"
+            );
+            place.done().await
+        }
+
+        #[tokio::test]
+        async fn a_refused_change_is_reported_within_a_second_and_changes_nothing() -> Result<()> {
+            operator::ensure(&[]).await?;
+            let place = Place::alone("refused").await?;
+            place
+                .clustered(
+                    "x",
+                    json!({ "config": { "defaultReplicationFactor": 1, "minInsyncReplicas": 1 } }),
+                )
+                .await?;
+            place.cluster_is("x", Phase::Ready).await?;
+            place
+                .topic(
+                    "orders",
+                    "x",
+                    json!({ "partitions": 1, "replicationFactor": 3 }),
+                )
+                .await?;
+            place.topic_is("orders", Phase::Ready).await?;
+            let before = place.pods("x").await?;
+            for (spec, back, reason) in [
+                (
+                    json!({ "replicas": 2 }),
+                    json!({ "replicas": 3 }),
+                    "ScaleRefused",
+                ),
+                (
+                    json!({ "storage": { "size": "1Mi" } }),
+                    json!({ "storage": { "size": "320Mi" } }),
+                    "StorageShrinkRefused",
+                ),
+                (
+                    json!({ "version": "0.0.9" }),
+                    json!({ "version": "0.1.0" }),
+                    "BrokerCannotCluster",
+                ),
+                (
+                    json!({ "version": "0.4.0" }),
+                    json!({ "version": "0.1.0" }),
+                    "VersionSkipRefused",
+                ),
+                (
+                    json!({ "storage": { "storageClassName": "other" } }),
+                    json!({ "storage": { "storageClassName": "" } }),
+                    "StorageClassChangeRefused",
+                ),
+                (
+                    json!({ "maintenanceWindows": [{ "schedule": "0 2 31 2 *", "durationMinutes": 60 }] }),
+                    json!({ "maintenanceWindows": null }),
+                    "InvalidSpec",
+                ),
+            ] {
+                let began = Instant::now();
+                place.change("x", spec).await?;
+                let seen = wait::closely(reason, || async {
+                    let status = place.status("x").await?;
+                    Ok((status.reason.as_deref() == Some(reason)).then_some(status))
+                })
+                .await?;
+                println!("{reason}: seen after {} ms", began.elapsed().as_millis());
+                ensure!(
+                    began.elapsed() <= Duration::from_secs(bounds::limit(1, 20)),
+                    "{reason}: seen after {:?}",
+                    began.elapsed()
+                );
+                ensure!(
+                    seen.phase == Some(Phase::Ready) && seen.ready.as_deref() == Some("3/3"),
+                    "{seen:?}"
+                );
+                let message = seen.message.unwrap_or_default();
+                ensure!(
+                    reason != "ScaleRefused"
+                        || message.contains("orders/0") && message.contains('3'),
+                    "{message}"
+                );
+                place.change("x", back).await?;
+                wait::until("accepted again", || async {
+                    Ok(
+                        (place.status("x").await?.reason.as_deref() == Some("AsWanted"))
+                            .then_some(()),
+                    )
+                })
+                .await?;
+            }
+            ensure!(place.pods("x").await? == before, "no broker was touched");
+            place.done().await
+        }
     }
-    drained
 }

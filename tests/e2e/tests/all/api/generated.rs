@@ -49,82 +49,6 @@ const TOLD_BY_OPERATOR: [&str; 16] = [
 ];
 
 #[tokio::test]
-async fn api_server_and_operator_agree_on_generated_clusters() {
-    let place = Place::new("clusters").await;
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut failed = Vec::new();
-    for spec in values(&generate::few(generate::cluster_spec(), 3), 600) {
-        let sent = object("RivvenCluster", &spec);
-        let read = serde_json::from_value::<RivvenCluster>(sent.clone());
-        match place.create(&sent).await {
-            Err(_) => *counts.entry("refused by the API server").or_default() += 1,
-            Ok(stored) => {
-                let Ok(cluster) = serde_json::from_value::<RivvenCluster>(stored.clone()) else {
-                    failed.push(format!("accepted and not readable: {spec}"));
-                    continue;
-                };
-                // Apart from nulls, the API server's defaults must not change what the operator reads.
-                if let Some(read) = read.ok().filter(|read| read.spec != cluster.spec) {
-                    failed.push(format!(
-                        "{spec} is read as {:?} and stored as {:?}",
-                        read.spec, cluster.spec
-                    ));
-                }
-                let requested = cluster.spec.requested("a");
-                for problem in &requested.problems {
-                    if !TOLD_BY_OPERATOR
-                        .iter()
-                        .any(|field| problem.starts_with(field))
-                    {
-                        failed.push(format!("the API server could have told: {problem}: {spec}"));
-                    }
-                }
-                if !requested.problems.is_empty() {
-                    *counts.entry("refused by the operator").or_default() += 1;
-                    continue;
-                }
-                *counts.entry("accepted by both").or_default() += 1;
-                // If both accept the spec, Kubernetes must accept every rendered object.
-                let input = render::Input {
-                    name: "a",
-                    namespace: &place.namespace,
-                    uid: "0b7e2a52-0000-0000-0000-000000000000",
-                    spec: &cluster.spec,
-                    closed: true,
-                    capabilities: capabilities(&cluster.spec.version),
-                    domain: "cluster.local",
-                    restarted_at: None,
-                    certificate: None,
-                    rules: &BTreeMap::new(),
-                };
-                // The Prometheus operator is not installed in the test cluster.
-                let all = render::cluster(&input)
-                    .into_iter()
-                    .filter(|(kind, _)| kind.kind() != "ServiceMonitor");
-                for (kind, object) in all {
-                    match place.create(&object).await {
-                        Ok(_) => *counts.entry("objects accepted").or_default() += 1,
-                        Err(refusal) => failed.push(format!("{kind:?} of {spec}: {refusal}")),
-                    }
-                }
-            }
-        }
-    }
-    println!("generated clusters: {counts:?}");
-    assert!(
-        failed.is_empty(),
-        "{} failed:\n{}",
-        failed.len(),
-        failed.join("\n")
-    );
-    assert!(
-        counts["accepted by both"] >= 20 && counts["refused by the API server"] >= 20,
-        "{counts:?}"
-    );
-    place.end().await;
-}
-
-#[tokio::test]
 async fn api_server_and_operator_agree_on_generated_topics() {
     let place = Place::new("topics").await;
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -198,4 +122,86 @@ async fn the_operator_can_read_every_generated_connect_that_the_api_server_accep
     println!("generated connects: {accepted} accepted, {refused} refused");
     assert!(accepted >= 20 && refused >= 20);
     place.end().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn api_server_and_operator_agree_on_generated_clusters() {
+        let place = Place::new("clusters").await;
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut failed = Vec::new();
+        for spec in values(&generate::few(generate::cluster_spec(), 3), 600) {
+            let sent = object("RivvenCluster", &spec);
+            let read = serde_json::from_value::<RivvenCluster>(sent.clone());
+            match place.create(&sent).await {
+                Err(_) => *counts.entry("refused by the API server").or_default() += 1,
+                Ok(stored) => {
+                    let Ok(cluster) = serde_json::from_value::<RivvenCluster>(stored.clone())
+                    else {
+                        failed.push(format!("accepted and not readable: {spec}"));
+                        continue;
+                    };
+                    // Apart from nulls, the API server's defaults must not change what the operator reads.
+                    if let Some(read) = read.ok().filter(|read| read.spec != cluster.spec) {
+                        failed.push(format!(
+                            "{spec} is read as {:?} and stored as {:?}",
+                            read.spec, cluster.spec
+                        ));
+                    }
+                    let requested = cluster.spec.requested("a");
+                    for problem in &requested.problems {
+                        if !TOLD_BY_OPERATOR
+                            .iter()
+                            .any(|field| problem.starts_with(field))
+                        {
+                            failed
+                                .push(format!("the API server could have told: {problem}: {spec}"));
+                        }
+                    }
+                    if !requested.problems.is_empty() {
+                        *counts.entry("refused by the operator").or_default() += 1;
+                        continue;
+                    }
+                    *counts.entry("accepted by both").or_default() += 1;
+                    // If both accept the spec, Kubernetes must accept every rendered object.
+                    let input = render::Input {
+                        name: "a",
+                        namespace: &place.namespace,
+                        uid: "0b7e2a52-0000-0000-0000-000000000000",
+                        spec: &cluster.spec,
+                        closed: true,
+                        capabilities: capabilities(&cluster.spec.version),
+                        domain: "cluster.local",
+                        restarted_at: None,
+                        certificate: None,
+                        rules: &BTreeMap::new(),
+                    };
+                    // The Prometheus operator is not installed in the test cluster.
+                    let all = render::cluster(&input)
+                        .into_iter()
+                        .filter(|(kind, _)| kind.kind() != "ServiceMonitor");
+                    for (kind, object) in all {
+                        match place.create(&object).await {
+                            Ok(_) => *counts.entry("objects accepted").or_default() += 1,
+                            Err(refusal) => failed.push(format!("{kind:?} of {spec}: {refusal}")),
+                        }
+                    }
+                }
+            }
+        }
+        println!("generated clusters: {counts:?}");
+        assert!(
+            failed.is_empty(),
+            "{} failed:\n{}",
+            failed.len(),
+            failed.join("\n")
+        );
+        assert!(
+            counts["accepted by both"] >= 20 && counts["refused by the API server"] >= 20,
+            "{counts:?}"
+        );
+        place.end().await;
+    }
 }

@@ -1,0 +1,32 @@
+//! What is saved comes back: from folders and buckets, and on a released broker.
+#![cfg(test)]
+#![allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    reason = "small numbers"
+)]
+
+mod broker;
+#[allow(dead_code, reason = "the tests without servers use the rest")]
+mod bucket;
+mod campaign;
+mod cli;
+mod concurrent;
+mod continuous;
+mod cut;
+mod documents;
+mod earlier;
+mod encrypted;
+mod expired;
+mod generations;
+mod losses;
+mod made;
+mod missed;
+mod mistakes;
+mod others;
+mod rebuilds;
+mod released;
+
+mod selected;
+mod speed;
+mod stores;

@@ -1,0 +1,302 @@
+//! Against the released broker: what is saved comes back.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use chrono::Utc;
+use rivven_backup::Record;
+use rivven_backup::archive::Archive;
+use rivven_backup::create::{Created, create};
+use rivven_backup::publish::{self, Published};
+use rivven_backup::topics::{Choice, choose};
+use rivven_backup::verify::verify;
+use rivven_test_support::wire::append;
+use tempfile::tempdir;
+use tokio::time::{sleep, timeout};
+
+use crate::broker::Released;
+use crate::cli::Site;
+use crate::made::files;
+use crate::made::{self, add_with_groups, groups, noise, orders, records};
+
+async fn save(from: &Released, to: &Archive) -> Created {
+    create(&mut from.connect().await, to, &Choice::default(), 1)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn everything_comes_back_on_a_new_volume() {
+    let site = Site::anonymous();
+    let orders = vec![
+        records(0..3000),
+        records(1000..1500),
+        records((0..3000).filter(|offset| offset % 7 > 0)),
+        Vec::new(),
+    ];
+    let committed = groups(&[
+        ("billing", "orders", 0, 17),
+        ("billing", "orders", 1, 1200),
+        ("audit", "orders", 2, 3000),
+    ]);
+    let topics = [("orders", orders.clone()), ("none", vec![Vec::new()])];
+    let first = Released::with_groups(&topics, committed.clone()).await;
+
+    // What only a broker can add.
+    let mut client = first.client().await;
+    client
+        .publish_to_partition("orders", 1, Some("live"), "1")
+        .await
+        .unwrap();
+    append(&mut client, "orders", 3, "").await.unwrap();
+    client
+        .alter_topic_config("orders", &[("retention.ms", Some("12345"))])
+        .await
+        .unwrap();
+    let saved = site.archive();
+    let created = save(&first, &saved).await;
+    assert_eq!(
+        (created.errors.len(), created.missing["orders"]),
+        (0, 3000 / 7)
+    );
+
+    let mut second = Released::on(&saved).await;
+    let (before, after) = (first.everything().await, second.everything().await);
+    assert!(
+        before == after,
+        "{:?}",
+        after
+            .iter()
+            .map(|(of, (bounds, records))| (of, bounds, records.len()))
+            .collect::<Vec<_>>()
+    );
+    for (number, records) in (0..3).zip(&orders) {
+        let (_, back) = &after[&("orders".to_owned(), number)];
+        assert!(back.starts_with(records), "partition {number}");
+    }
+    let point = saved.point(None).await.unwrap();
+    assert_eq!(point.groups, committed);
+    assert_eq!(second.connect().await.groups().await.unwrap(), committed);
+    assert_eq!(
+        point.topics["orders"].config,
+        BTreeMap::from([("retention.ms".to_owned(), "12345".to_owned())])
+    );
+    // Both go on at the same offsets, also after a kill.
+    second.crash().await;
+    for partition in 0..4 {
+        let mut next = Vec::new();
+        for broker in [&first, &second] {
+            let mut client = broker.client().await;
+            next.push(
+                append(&mut client, "orders", partition, "next")
+                    .await
+                    .unwrap(),
+            );
+        }
+        assert_eq!(next[0], next[1], "partition {partition}");
+    }
+}
+
+/// Where a compaction left few records, a segment ends long before the next one begins, and the
+/// broker does not read over that.
+#[tokio::test]
+async fn a_compacted_log_is_read_to_its_end() {
+    let data = tempdir().unwrap();
+    let parts = [
+        records(0..5),
+        records(5000..5003),
+        records(5050..5051),
+        records(9000..9500),
+        records([200_000, 200_007]),
+    ];
+    for part in &parts {
+        let (volume, outcome) = Site::with(&orders(part.clone())).await.volume("").await;
+        outcome.ok();
+        for file in files(volume.path(), "") {
+            let copy = data.path().join(file.strip_prefix(&volume).unwrap());
+            fs::create_dir_all(copy.parent().unwrap()).unwrap();
+            fs::copy(file, copy).unwrap();
+        }
+    }
+    let (site, broker) = (Site::anonymous(), Released::start(data).await);
+    let saved = site.archive();
+    let created = timeout(Duration::from_mins(1), save(&broker, &saved))
+        .await
+        .expect("it ends");
+    let all = parts.concat();
+    assert_eq!(
+        (created.records, created.missing["orders"]),
+        (all.len() as u64, 200_008 - all.len() as u64)
+    );
+    // On the new volume, a consumer gets over the gaps.
+    let back = Released::on(&saved).await.everything().await;
+    assert!(back[&("orders".to_owned(), 0)].1 == all);
+}
+
+#[tokio::test]
+async fn a_recreated_topic_is_not_mixed_with_the_one_before() {
+    let site = Site::anonymous();
+    let saved = site.archive();
+    let first = save(&Released::with(&orders(records(0..300))).await, &saved).await;
+    // It has more records by now, so that numbers alone prove nothing.
+    let later = |offset| Record {
+        timestamp: 1_800_000_000_000,
+        value: "later".into(),
+        ..made::record(offset)
+    };
+    let recreated: Vec<_> = (0..500).map(later).collect();
+    let broker = Released::with(&orders(recreated.clone())).await;
+    let second = save(&broker, &saved).await;
+    assert_eq!((second.records, second.new_records), (500, 500));
+    assert!(
+        Released::on(&saved).await.everything().await[&("orders".to_owned(), 0)].1 == recreated
+    );
+    let third = save(&broker, &saved).await;
+    assert_eq!(
+        (third.records, third.new_records),
+        (500, 0),
+        "nothing is saved twice"
+    );
+
+    let earlier = saved.point(Some(&first.point)).await.unwrap();
+    assert_eq!(earlier.topics["orders"].partitions[0].records, 300);
+    assert!(verify(&saved, None).await.unwrap().damaged.is_empty());
+}
+
+#[tokio::test]
+async fn a_running_broker_gets_the_records_once_and_under_another_name() {
+    let partitions = vec![
+        records(1000..2000),
+        records((0..1000).filter(|offset| offset % 7 > 0)),
+    ];
+    let committed = groups(&[
+        ("billing", "orders", 0, 1200),
+        ("billing", "orders", 1, 701),
+        ("billing", "left-out", 0, 3),
+    ]);
+    let topics = [
+        ("orders", partitions.clone()),
+        ("left-out", vec![records(0..9)]),
+    ];
+    let (site, broker) = (Site::anonymous(), Released::empty().await);
+    let saved = site.archive();
+    add_with_groups(&saved, &topics, committed, 700, Utc::now()).await;
+    let restore = format!(
+        "restore --source {} --target {} --topics ord* --rename orders=copy",
+        site.url, broker.address
+    );
+
+    site.run(&format!("{restore} --dry-run")).await.ok();
+    assert!(broker.everything().await.is_empty(), "a dry run");
+    for kill in 0..3 {
+        let mut run = site.spawn(&restore);
+        let written = async || {
+            broker
+                .everything()
+                .await
+                .values()
+                .map(|(_, records)| records.len())
+                .sum::<usize>()
+        };
+        while written().await <= kill * 400 && run.is_running() {}
+        run.kill();
+    }
+    site.run(&restore).await.ok();
+    let there = broker.everything().await;
+    let topics: Vec<_> = there.keys().map(|(topic, _)| topic).collect();
+    assert_eq!(topics, ["copy", "copy"]);
+    for (number, records) in (0..).zip(&partitions) {
+        let content = |records: &[Record]| -> Vec<_> {
+            records
+                .iter()
+                .map(|r| (r.key.clone(), r.value.clone()))
+                .collect()
+        };
+        assert!(
+            content(&there[&("copy".to_owned(), number)].1) == content(records),
+            "partition {number}"
+        );
+    }
+    // Each group goes on with the record that it would have read next.
+    let offsets = groups(&[("billing", "copy", 0, 200), ("billing", "copy", 1, 600)]);
+    assert_eq!(broker.connect().await.groups().await.unwrap(), offsets);
+
+    others_records_stay_as_they_are(&saved, &broker).await;
+}
+
+async fn others_records_stay_as_they_are(saved: &Archive, broker: &Released) {
+    let into = async |name: &str| {
+        let rename = [("orders".to_owned(), name.to_owned())];
+        let point = saved.point(None).await.unwrap();
+        let chosen = choose(point, &Choice::default(), &rename).unwrap();
+        publish::restore(&mut broker.connect().await, saved, "p", &chosen, false).await
+    };
+    // Once more, after a group read on and something was published: nothing is written, and nobody
+    // is set back.
+    let mut client = broker.client().await;
+    append(&mut client, "copy", 0, "new").await.unwrap();
+    broker.commit("copy", 300).await;
+    let Published { topics, .. } = into("copy").await.unwrap();
+    assert_eq!(
+        (topics["copy"].written, topics["copy"].there),
+        (0, 1000 + 857)
+    );
+    assert_eq!(broker.committed("copy").await, Some(300));
+
+    client.create_topic("other", Some(2)).await.unwrap();
+    append(&mut client, "other", 1, "somebody's").await.unwrap();
+    let error = into("other").await.unwrap_err().to_string();
+    assert!(
+        error.contains("no record was written") && error.contains("partition 1 of the topic other"),
+        "{error}"
+    );
+    assert_eq!(client.get_offset_bounds("other", 0).await.unwrap(), (0, 0));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_run_that_is_killed_again_and_again_saves_every_record_once() {
+        let site = Site::anonymous();
+        let broker = Released::with(&[("orders", vec![(0..1500).map(noise).collect(); 2])]).await;
+
+        let mut client = broker.client().await;
+        let load = tokio::spawn(async move {
+            for number in 0_u32.. {
+                append(&mut client, "orders", number % 2, &number.to_string())
+                    .await
+                    .unwrap();
+            }
+        });
+        let create = site.creation(&broker.address);
+        let count = || files(&site.path().join("data"), "").len();
+        for _ in 0..4 {
+            let before = count();
+            let mut run = site.spawn(&create);
+            while count() <= before && run.is_running() {
+                sleep(Duration::from_millis(2)).await;
+            }
+            run.kill();
+        }
+        site.run(&create).await.ok();
+        load.abort();
+
+        let saved = site.archive();
+        let found = verify(&saved, None).await.unwrap();
+        assert!(found.damaged.is_empty(), "{found:?}");
+        let (there, back) = (
+            broker.everything().await,
+            Released::on(&saved).await.everything().await,
+        );
+        for (of, ((_, end), records)) in back {
+            assert!(
+                records.len() as u64 == end && end > 1500,
+                "{of:?}: {} records up to {end}",
+                records.len()
+            );
+            assert!(there[&of].1.starts_with(&records), "{of:?}");
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Runs the proxy on loopback, alone or in front of a socket of the test.
+#![cfg(test)]
+
+#[path = "../servers/campaign/history.rs"]
+#[allow(dead_code, reason = "the tests with servers use the rest")]
+mod history;
+#[path = "../servers/support/mod.rs"]
+#[allow(dead_code, reason = "the tests with servers use the rest")]
+mod support;
+
+mod certificates;
+mod checker;
+mod closing;
+mod examples;
+mod forwarder;
+mod http;
+mod limits;

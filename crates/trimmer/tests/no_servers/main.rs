@@ -1,0 +1,9 @@
+//! The check of volumes whose files the tests write themselves.
+#![cfg(test)]
+
+#[path = "../servers/support/mod.rs"]
+#[allow(dead_code, reason = "the tests with servers use the rest")]
+mod support;
+
+mod healthy;
+mod repairs;

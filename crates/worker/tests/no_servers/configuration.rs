@@ -1,0 +1,82 @@
+//! How the program reads its configuration.
+
+use std::process::Command;
+
+const ODD: &str = r#"a\t\q"'#${X}"#;
+
+fn validate(text: &str) -> (bool, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_rivven-worker"))
+        .env_clear()
+        .envs(["PG_PASSWORD", "S3_ID", "S3_KEY"].map(|name| (name, "private")))
+        .env("ODD", ODD)
+        .env("SINK_KEY_a_KEY_b", r#"a\"\x24"#)
+        .env("LIST", "[a, b]")
+        .args(["validate", "-c"])
+        .arg(file.path())
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8(output.stderr).unwrap(),
+    )
+}
+
+#[test]
+fn configuration_errors_are_reported_without_secrets() {
+    let manual = include_str!("../../../../docs/reference/worker.md");
+    let example = manual
+        .split("```")
+        .find_map(|block| block.strip_prefix("yaml"))
+        .unwrap();
+    assert_eq!(validate(example), (true, String::new()));
+    assert!(validate(&example.replace("user:", "port: ${PORT:-5432}\n      user:")).0);
+    let login = r#", access_key_id: "${S3_ID}", secret_access_key: "${S3_KEY}""#;
+    for (right, wrong, error) in [
+        ("PG_PASSWORD", "UNSET", "UNSET is not set"),
+        ("PG_PASSWORD}", "PG_PASSWORD}\\q", "not valid YAML"),
+        ("password:", "port:", "invalid setting port"),
+        ("column_masks", "masks", "unknown field `masks`"),
+        (
+            "user:",
+            "verify: { interval_secs: 0 }\n      user:",
+            "verify: invalid setting interval_secs",
+        ),
+        ("parquet", "avro", "`jsonl` or `parquet`"),
+        ("connector: s3", "connector: kafka", "there is no sink"),
+        ("topic: cdc.events", "topic: cdc..events", "two dots"),
+        (
+            "topic: cdc.events",
+            "topic: rivven-operator-canary-1",
+            "reserved",
+        ),
+        ("sinks:", "sink:", "unknown field `sink`"),
+        (login, "", "needs one login"),
+    ] {
+        let (valid, log) = validate(&example.replace(right, wrong));
+        assert!(
+            !valid && log.contains(error) && !log.contains("private"),
+            "{wrong}: {log}"
+        );
+    }
+}
+
+/// The error for an unknown connector shows how its name was read.
+#[test]
+fn variables_are_literal_in_quotes_and_ignored_in_comments() {
+    for (written, read) in [
+        (r#""${ODD}""#, ODD),
+        ("'${ODD}'", ODD),
+        (r#""${SINK_KEY_a_KEY_b}""#, "a\"$"),
+        (r#""é # ${S3_ID}1${S3_ID}""#, "é # private1private"),
+        (r#""${UNSET:-a\tb}""#, "a\tb"),
+        ("it's#${S3_ID}", "it's#private"),
+    ] {
+        let (_, log) = validate(&format!(
+            "# \"${{UNSET}}\" and ${{ alone\nbroker: {{ bootstrap_servers: ${{LIST}} }}\n\
+            sources: {{ in: {{ topic: t, connector: {written} }} }} # ${{UNSET}}"
+        ));
+        assert!(log.contains(&format!("no source {read:?}:")), "{log}");
+    }
+}

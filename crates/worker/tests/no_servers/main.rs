@@ -1,0 +1,10 @@
+//! The tests of the worker that need no broker and no database.
+#![cfg(test)]
+
+#[path = "../servers/support/rendered.rs"]
+mod rendered;
+
+mod configuration;
+mod operator;
+mod pgoutput;
+mod statements;

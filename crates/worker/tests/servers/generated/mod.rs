@@ -1,0 +1,392 @@
+//! Random tables, statements, DDL, copies, kills and failovers. After each round, every table must equal
+//! its replayed topic and the lake, or the source must report why it does not.
+//!
+//! `PROPTEST_RNG_SEED` repeats the statements and kills of a run, but not their timing.
+
+mod database;
+mod ddl;
+mod grammar;
+mod lake;
+mod marks;
+mod replay;
+mod table;
+
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+pub(crate) use self::database::Database;
+pub(crate) use self::table::Engine;
+use self::table::{Table, pick};
+use crate::support::broker::Broker;
+use crate::support::lake::{Lake, Readers};
+use crate::support::relay::Service;
+use crate::support::worker::Worker;
+
+const TOPIC: &str = "cdc.events";
+const TABLES: usize = 3;
+/// The table whose column `k` is masked. The others exclude `secret`.
+const MASKED: usize = 2;
+/// How long a table may differ, because a source notices some DDL only at its next look.
+const PATIENCE: Duration = Duration::from_mins(3);
+
+#[tokio::test]
+async fn postgres() {
+    campaign(Engine::Postgres).await;
+}
+
+async fn campaign(engine: Engine) {
+    let given = std::env::var("PROPTEST_RNG_SEED").ok();
+    let given = given.map(|seed| seed.parse::<u64>().unwrap());
+    let is_long = std::env::var_os("RIVVEN_LONG").is_some();
+    let seeds = match given {
+        Some(seed) => vec![seed],
+        None if is_long => vec![1, 2],
+        None => vec![1],
+    };
+    for seed in seeds {
+        println!("{engine:?}, PROPTEST_RNG_SEED={seed}");
+        let mut run = Run::start(engine, seed).await;
+        // Loads the views.
+        run.check().await;
+        if is_long {
+            run.alter_in_every_form(engine).await;
+        }
+        for round in 0..if is_long { 12 } else { 2 } {
+            println!("round {round}");
+            run.round().await;
+            // Replicas read the whole log, so later rounds have fewer failovers.
+            if round % 6 < 2 {
+                run.fail_over(round % 2 == 1).await;
+            }
+        }
+        run.check().await;
+        if engine != Engine::Postgres {
+            run.import_tablespace().await;
+        }
+    }
+}
+
+struct Run {
+    rng: Rng,
+    tables: Vec<Table>,
+    worker: Worker,
+    broker: Broker,
+    database: Database,
+    service: Service,
+    readers: Readers,
+    lake: Lake,
+    /// The forms of `ALTER TABLE` that are drawn next.
+    forms: Vec<&'static str>,
+}
+
+impl Run {
+    async fn start(engine: Engine, seed: u64) -> Self {
+        let (broker, database) = (Broker::start().await, Database::start(engine).await);
+        let (mut rng, mut tables, mut rules) = (Rng::with_seed(seed), Vec::new(), Vec::new());
+        for index in 0..TABLES {
+            let table = Table::random(&mut rng, engine, &format!("t{index}"), index == MASKED);
+            let statements = [table.create(), vec![table.insert(&mut rng, ddl::ROWS)]].concat();
+            log(&statements);
+            database.execute(&statements).await;
+            let mut rule = json!({ "schema": database.schema(), "table": table.name });
+            if index == MASKED {
+                rule["column_masks"] = json!({ "k": "*", "secret": "*" });
+            } else {
+                rule["exclude_columns"] = json!(["secret"]);
+            }
+            rules.push(rule);
+            tables.push(table);
+        }
+        if engine == Engine::Postgres {
+            database
+                .execute(&[grammar::POSTGRES_SETUP.to_owned()])
+                .await;
+            // Only such a publication lets a whole table become unlogged.
+            if seed.is_multiple_of(2) {
+                let all = "CREATE PUBLICATION rivven_pub FOR ALL TABLES WITH (publish_via_partition_root)";
+                database.execute(&[all.to_owned()]).await;
+            }
+        }
+        let mut source = database.source(&rules.into());
+        source["config"]["include_types"] = json!(true);
+        let service = Service::start(database.address(), &mut source["config"]).await;
+        source["topic_config"] = json!({ "partitions": rng.u8(1..4) });
+        source["config"]["ordering"] = json!(pick(&mut rng, &["partition", "row"]));
+        let lake = Lake::start().await;
+        let config =
+            json!({ "sources": { "in": source }, "sinks": { "out": lake.merging_sink(TOPIC) } });
+        Self {
+            worker: Worker::start(&broker, config),
+            readers: lake.readers(),
+            lake,
+            service,
+            forms: Vec::new(),
+            rng,
+            tables,
+            broker,
+            database,
+        }
+    }
+
+    fn stream(&self, index: usize) -> String {
+        format!("{}.{}", self.database.schema(), self.tables[index].name)
+    }
+
+    async fn report(&self) -> Value {
+        let report = self.worker.reports("in", |_| true).await;
+        assert_ne!(report["status"], "failed", "{report}");
+        report
+    }
+
+    fn transactions(&mut self, count: usize) -> Vec<String> {
+        let transaction = |_| table::transaction(&mut self.rng, &self.tables);
+        (0..count).flat_map(transaction).collect()
+    }
+
+    async fn round(&mut self) {
+        for _ in 0..4 {
+            let index = self.rng.usize(..TABLES);
+            let (others, mut statements) = (self.transactions(6), Vec::new());
+            let choice = self.rng.u8(..6);
+            match choice {
+                0 => self.copy(index).await,
+                1 => {}
+                _ => {
+                    statements =
+                        ddl::random(&mut self.rng, &mut self.tables[index], index == MASKED);
+                }
+            }
+            log(&statements);
+            // The other session fails where the DDL comes first.
+            tokio::join!(
+                self.database.execute(&statements),
+                self.database.run(&others)
+            );
+            if choice == 0 || self.rng.bool() {
+                self.kill().await;
+            }
+            let writes = self.transactions(6);
+            self.write(&writes).await;
+        }
+        // At rest, so that no other reason for a copy hides a change that the source has missed.
+        self.check().await;
+        for index in 0..TABLES {
+            self.alter(index).await;
+        }
+        self.check().await;
+        self.verify_while_writing().await;
+    }
+
+    async fn alter_in_every_form(&mut self, engine: Engine) {
+        self.forms = grammar::shuffled(&mut self.rng, engine);
+        while !self.forms.is_empty() {
+            for index in 0..TABLES.min(self.forms.len()) {
+                self.alter(index).await;
+            }
+            self.check().await;
+        }
+    }
+
+    async fn alter(&mut self, index: usize) {
+        if self.forms.is_empty() {
+            self.forms = grammar::shuffled(&mut self.rng, self.tables[index].engine);
+        }
+        let form = self.forms.pop().unwrap();
+        if grammar::needs_partitions(form) && self.tables[index].partitions.is_none() {
+            self.recreate(index, true).await;
+        }
+        let statements = grammar::statements(&mut self.rng, form, &mut self.tables[index]);
+        log(&statements);
+        for error in self.database.run(&statements).await {
+            println!("refused: {error}");
+        }
+    }
+
+    async fn recreate(&mut self, index: usize, is_partitioned: bool) {
+        let table = &mut self.tables[index];
+        let (engine, name) = (table.engine, table.name.clone());
+        loop {
+            *table = Table::random(&mut self.rng, engine, &name, index == MASKED);
+            if table.partitions.is_some() == is_partitioned {
+                break;
+            }
+        }
+        let rows = vec![table.insert(&mut self.rng, ddl::ROWS)];
+        let statements = [vec![format!("DROP TABLE {name}")], table.create(), rows].concat();
+        log(&statements);
+        self.database.execute(&statements).await;
+        self.check().await;
+    }
+
+    /// Takes a table back to an earlier file. This comes after all failovers, because a replica lacks the file.
+    async fn import_tablespace(&mut self) {
+        // MariaDB cannot import a partitioned table.
+        self.recreate(0, false).await;
+        let name = self.tables[0].name.clone();
+        let files = self.database.export(&name).await;
+        let delete = format!("DELETE FROM {name} WHERE id % 3 = 0");
+        self.database.execute(&[delete]).await;
+        self.check().await;
+        let alter = |what| [format!("ALTER TABLE {name} {what} TABLESPACE")];
+        log(&[alter("DISCARD"), alter("IMPORT")].concat());
+        self.database.execute(&alter("DISCARD")).await;
+        for (path, content) in files {
+            std::fs::write(path, content).unwrap();
+        }
+        self.database.execute(&alter("IMPORT")).await;
+        self.check().await;
+    }
+
+    async fn fail_over(&mut self, has_loss: bool) {
+        println!("fail over; with a loss: {has_loss}");
+        let Some(new) = self.database.fork(has_loss).await else {
+            return println!("no failover, because the replica cannot apply the log");
+        };
+        if has_loss {
+            let lost = self.tables[0].insert(&mut self.rng, 40);
+            self.database.execute(&[lost]).await;
+            // Waits until the source has published them.
+            self.worker.exec(&["verify", "in", &self.stream(0)]).await;
+        }
+        self.service.move_to(new.address());
+        self.database = new;
+        let writes = self.transactions(6);
+        self.write(&writes).await;
+        if has_loss {
+            println!("{}", self.worker.start_over("in").await);
+        }
+    }
+
+    async fn write(&self, statements: &[String]) {
+        for error in self.database.run(statements).await {
+            let is_expected = ["uplicate", "transaction is aborted", "savepoint \"s\""];
+            assert!(is_expected.iter().any(|it| error.contains(it)), "{error}");
+        }
+    }
+
+    /// Returns when the source has begun.
+    async fn copy(&self, index: usize) {
+        let stream = self.stream(index);
+        println!("copy {stream}");
+        // Waits for the source, so that the next record belongs to this copy.
+        self.worker.exec(&["verify", "in", &stream]).await;
+        let before = self.report().await["events_processed"].as_u64();
+        let (code, text) = self.worker.exec(&["copy", "in", &stream]).await;
+        assert_eq!(code, 0, "{text}");
+        let has_begun =
+            |it: &Value| it["copy"].is_object() || it["events_processed"].as_u64() > before;
+        self.worker.reports("in", has_begun).await;
+    }
+
+    async fn kill(&mut self) {
+        let (is_broker, rows) = (self.rng.u8(..3) == 0, self.rng.u64(..2));
+        // A running copy is killed before or after its first chunk.
+        let is_due = |it: &Value| it["copy"]["rows"].as_u64().is_none_or(|done| done >= rows);
+        let copy = &self.worker.reports("in", is_due).await["copy"];
+        if is_broker {
+            println!("kill the broker; copy: {copy}");
+            self.broker.restart().await;
+        } else {
+            println!("kill the worker; copy: {copy}");
+            self.worker.process.restart();
+        }
+    }
+
+    /// Waits until the replay of this test, `verify` and the readers of the lake find all tables equal.
+    async fn check(&mut self) {
+        let mut since = None;
+        loop {
+            let (code, text) = self.worker.exec(&["verify", "in"]).await;
+            let (mut differences, report) = (self.differences().await, self.report().await);
+            if code == 0 && differences.is_empty() {
+                self.lake.merged().await;
+                for table in &self.tables {
+                    differences
+                        .extend(lake::differences(&mut self.readers, &self.database, table).await);
+                }
+            }
+            if let Some(first) = differences.first() {
+                println!("not yet: {first}");
+            }
+            if code == 0 && differences.is_empty() {
+                return;
+            }
+            let of_sink = self.worker.reports("out", |_| true).await;
+            for index in 0..TABLES {
+                let lists = [&report, &of_sink].map(|it| it["stale_tables"].as_array());
+                let mut stale = lists.into_iter().flatten().flatten();
+                if let Some(stale) = stale.find(|it| it["table"] == self.stream(index)) {
+                    println!("reported: {stale}");
+                    self.copy(index).await;
+                }
+            }
+            assert!(
+                since.get_or_insert_with(Instant::now).elapsed() < PATIENCE,
+                "{text}\n{}\n{report}",
+                differences.join("\n")
+            );
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn differences(&self) -> Vec<String> {
+        let (records, mut all) = (self.broker.records(TOPIC).await, Vec::new());
+        let leak =
+            |it: &&rivven_protocol::MessageData| it.value.windows(9).any(|it| it == b":\"secret\"");
+        assert_eq!(records.iter().find(leak).map(|record| &record.value), None);
+        for (index, table) in self.tables.iter().enumerate() {
+            let mut columns = vec!["id", "big"];
+            columns.extend((index != MASKED).then_some("k"));
+            columns.extend(table.columns.iter().map(|column| column.0));
+            let topic = replay::replay(&records, &self.stream(index), &columns);
+            let found = replay::differences(self.database.rows(table, &columns).await, topic);
+            all.extend(
+                found
+                    .iter()
+                    .map(|row| format!("{} {columns:?}: {row}", table.name)),
+            );
+        }
+        all
+    }
+
+    /// The tables are equal, so any difference that `verify` reports is a write in flight.
+    async fn verify_while_writing(&mut self) {
+        let batches: Vec<_> = (0..8).map(|_| self.transactions(4)).collect();
+        let write = async {
+            for batch in &batches {
+                self.write(batch).await;
+                // Spreads the writes over the steps of `verify`.
+                tokio::time::sleep(Duration::from_millis(150)).await;
+            }
+        };
+        let ((code, text), ()) = tokio::join!(self.worker.exec(&["verify", "in"]), write);
+        assert_ne!(code, 1, "{text}");
+    }
+}
+
+fn log(statements: &[String]) {
+    for statement in statements {
+        let end = statement.find(" VALUES (").unwrap_or(statement.len());
+        println!("{}", &statement[..end]);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn mariadb() {
+        campaign(Engine::Mariadb).await;
+    }
+
+    mod with_mysql {
+        use super::*;
+
+        #[tokio::test]
+        async fn mysql() {
+            campaign(Engine::Mysql).await;
+        }
+    }
+}

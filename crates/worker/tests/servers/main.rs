@@ -1,0 +1,33 @@
+//! Runs the worker against real servers on loopback.
+
+#![cfg(test)]
+
+mod azurite;
+mod benchmark;
+mod buckets;
+mod elasticsearch;
+mod generated;
+mod internal_errors;
+mod lake;
+mod login;
+mod losses;
+mod memory;
+mod mysql;
+mod objects;
+mod operator;
+mod pipeline;
+mod postgres;
+mod program;
+mod proxied;
+mod publishing;
+mod restored;
+mod retries;
+mod rights;
+mod schedule;
+mod sink_input;
+mod sinks;
+mod source_benchmark;
+mod support;
+mod tls;
+mod verify;
+mod webhook;

@@ -1,0 +1,8 @@
+//! Long tests that run one at a time, as those of [`crate::alone`] do.
+
+mod formation;
+mod hostile;
+mod many;
+mod network_policies;
+mod nodes;
+mod quiet;

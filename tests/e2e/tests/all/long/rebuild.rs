@@ -1,0 +1,201 @@
+//! The released broker loses its pod, claim or volume under load, and the operator rebuilds it.
+//! `RIVVEN_LOSSES=20 cargo xtask e2e rebuild::` draws that many losses at random.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use chrono::{DateTime, Utc};
+use rivven_client::Client;
+use rivven_e2e::{Place, broker, wait};
+use rivven_operator::api::Phase;
+use rivven_test_support::bounds;
+use rivven_test_support::seed::seed;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+const BROKER: &str = "rivven-x-0";
+/// Allows for the continuous backup's one-second interval, plus an upload.
+const MAX_LOSS_MS: i64 = 10_000;
+/// The objects that each kind of loss deletes in addition to the pod.
+const LOSSES: [&str; 3] = [
+    "",
+    "pvc/data-rivven-x-0",
+    "pvc/data-rivven-x-0 pv/$(kubectl get pvc data-rivven-x-0 -o jsonpath={.spec.volumeName})",
+];
+
+/// The value of each acknowledged record and the time of its acknowledgement, by offset.
+type Ledger = BTreeMap<u64, (String, DateTime<Utc>)>;
+
+/// Returns whether the broker has acknowledged the record.
+async fn publish(client: &mut Client, ledger: &mut Ledger) -> bool {
+    let value = Utc::now().to_rfc3339();
+    let request = client.publish_to_partition("orders", 0, None::<Vec<u8>>, value.clone());
+    let Ok(Ok(offset)) = timeout(Duration::from_secs(30), request).await else {
+        return false;
+    };
+    ledger.insert(offset, (value, Utc::now()));
+    true
+}
+
+/// Publishes until the broker is gone.
+async fn produce(mut client: Client, mut ledger: Ledger) -> Result<Ledger> {
+    while publish(&mut client, &mut ledger).await {}
+    Ok(ledger)
+}
+
+async fn consume(place: &Place, mut offset: u64) -> Result<BTreeMap<u64, String>> {
+    let (mut client, mut records) = (place.connect(BROKER).await?, BTreeMap::new());
+    loop {
+        let batch = client.consume("orders", 0, offset, 1000).await?;
+        let Some(last) = batch.last() else {
+            return Ok(records);
+        };
+        offset = last.offset + 1;
+        records.extend(batch.iter().map(|record| {
+            (
+                record.offset,
+                String::from_utf8_lossy(&record.value).into_owned(),
+            )
+        }));
+    }
+}
+
+/// Queries the continuous backup directly, because its status is written only once a minute.
+async fn saved_until(place: &Place) -> Option<DateTime<Utc>> {
+    let status = place
+        .http("deployment/rivven-backup-quickstart", 9191, "/")
+        .await
+        .ok()?;
+    serde_json::from_str::<Value>(&status).ok()?["recoverableUntil"]
+        .as_str()?
+        .parse()
+        .ok()
+}
+
+/// Deletes `objects` once the backup has saved new records. Returns the time up to which it had saved.
+async fn lose(place: &Place, objects: &str, delay: Duration) -> Result<DateTime<Utc>> {
+    let loaded = Utc::now() + Duration::from_secs(2);
+    let saved = wait::until("new records saved", || async {
+        Ok(saved_until(place).await.filter(|until| *until > loaded))
+    })
+    .await?;
+    // Hit an arbitrary point of the continuous backup's interval.
+    tokio::time::sleep(delay).await;
+    place
+        .shell(&format!(
+            "kubectl delete --wait=false {objects} pod/{BROKER}"
+        ))
+        .await?;
+    // The broker may have exited already.
+    let _ = broker::kill(place, BROKER).await;
+    Ok(saved)
+}
+
+mod benchmark {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_lost_volume_is_rebuilt_with_all_but_the_newest_records() -> Result<()> {
+        let place = Place::new("rebuild").await?;
+        let rebuild = json!({ "backupRef": { "name": "quickstart" }, "mode": "Automatic", "delaySeconds": 5 });
+        place
+            .cluster("x", json!({ "storage": { "rebuild": rebuild } }))
+            .await?;
+        place.topic("orders", "x", json!({})).await?;
+        place.topic_is("orders", Phase::Ready).await?;
+        place.backup("x").await?;
+        place.shell(r#"kubectl patch rivvenbackup quickstart --type merge -p '{"spec":{"continuous":{"intervalSeconds":1}}}'"#).await?;
+
+        let mut source = fastrand::Rng::with_seed(seed(1));
+        let mut random = |below: u64| source.u64(..below);
+        let losses = match std::env::var("RIVVEN_LOSSES") {
+            Ok(count) => (0..count.parse()?).map(|_: u32| random(3)).collect(),
+            Err(_) => vec![1, 2],
+        };
+        let (mut kept, mut next, mut worst) = (BTreeMap::new(), 0, 0);
+        for loss in &losses {
+            place.as_wanted("x").await?;
+            let before = place.pods("x").await?;
+            let objects = LOSSES[usize::try_from(*loss)?];
+            // The first record must be saved by the backup before the loss.
+            let (mut client, mut ledger) = (place.connect(BROKER).await?, Ledger::new());
+            ensure!(
+                publish(&mut client, &mut ledger).await,
+                "the first record was not acknowledged"
+            );
+            let (ledger, saved) = tokio::try_join!(
+                produce(client, ledger),
+                lose(&place, objects, Duration::from_millis(random(1000)))
+            )?;
+            place.restarted("x", &before).await?;
+
+            let records = wait::until("the records", || async {
+                Ok(consume(&place, 0).await.ok())
+            })
+            .await?;
+            ensure!(
+                kept.iter()
+                    .all(|(offset, value)| records.get(offset) == Some(value)),
+                "earlier records are missing"
+            );
+            let (first, (last, (_, ended))) = ledger
+                .keys()
+                .next()
+                .zip(ledger.last_key_value())
+                .context("no record was acknowledged")?;
+            ensure!(*first >= next, "offset {first} was given out twice");
+            // This consumer had read everything before the previous loss.
+            ensure!(
+                consume(&place, next).await?.contains_key(first),
+                "a consumer skips new records"
+            );
+            let missing = ledger
+                .iter()
+                .filter(|(offset, (value, _))| records.get(offset) != Some(value));
+            let missing: Vec<_> = missing.map(|(_, (_, at))| *at).collect();
+            ensure!(
+                missing.iter().all(|at| !objects.is_empty() && *at >= saved),
+                "saved until {saved}, missing {missing:?}"
+            );
+            let age = missing
+                .first()
+                .map_or(0, |oldest| (*ended - *oldest).num_milliseconds());
+            println!(
+                "loss of kind {loss}: {} acknowledged, {} missing, of the last {age} ms",
+                ledger.len(),
+                missing.len()
+            );
+            // On a busy machine, `saved` bounds the loss.
+            ensure!(
+                age <= MAX_LOSS_MS || !bounds::are_exact(),
+                "the last {age} ms are missing"
+            );
+            (kept, next, worst) = (records, last + 1, worst.max(age));
+        }
+        println!(
+            "{} losses with an interval of 1 s: at worst the last {worst} ms are missing",
+            losses.len()
+        );
+
+        let conditions = place.status("x").await?.conditions;
+        ensure!(
+            conditions
+                .iter()
+                .any(|it| it.type_ == "RecordsLost" && it.message.contains("orders/0")),
+            "{conditions:?}"
+        );
+        let rehearsed = place
+            .shell(
+                "
+        kubectl annotate rivvencluster x rivven.io/records-lost-
+        kubectl rivven backup quickstart
+        kubectl rivven rehearse x --timeout 6m
+        kubectl wait rivvenbackup/quickstart --timeout=3m --for=jsonpath={.status.lastRehearsal}
+        kubectl wait rivvenbackup/quickstart --timeout=3m --for=condition=Ready",
+            )
+            .await?;
+        println!("{rehearsed}");
+        place.done().await
+    }
+}

@@ -1,0 +1,5 @@
+//! The tasks that need Helm or the programs of Kubernetes.
+#![cfg(test)]
+
+mod demo;
+mod release;

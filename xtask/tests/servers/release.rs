@@ -1,0 +1,336 @@
+//! Tests the release artifacts. They are packaged with placeholder binaries, to avoid a build.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const TARGETS: [&str; 4] = [
+    "x86_64-unknown-linux-gnu",
+    "aarch64-unknown-linux-gnu",
+    "x86_64-apple-darwin",
+    "aarch64-apple-darwin",
+];
+
+/// The path of a folder that does not exist yet.
+fn new(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let _ = fs::remove_dir_all(&folder);
+    folder
+}
+
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let printed = [output.stdout, output.stderr]
+        .map(|bytes| String::from_utf8(bytes).unwrap())
+        .concat();
+    assert!(output.status.success(), "{command:?}: {printed}");
+    printed
+}
+
+/// Creates a release for these targets from placeholder binaries.
+fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) {
+    let (programs, out) = (new(&format!("{name}-programs")), new(name));
+    for target in targets {
+        let folder = programs.join(target);
+        fs::create_dir_all(&folder).unwrap();
+        for name in [
+            "rivven-operator",
+            "rivven-backup",
+            "rivven-proxy",
+            "rivven-wal-trimmer",
+            "rivven-worker",
+            "kubectl-rivven",
+        ] {
+            let program = folder.join(name);
+            fs::write(&program, format!("{name} for {target}")).unwrap();
+            fs::set_permissions(program, fs::Permissions::from_mode(permissions)).unwrap();
+        }
+    }
+    let mut release = Command::new(env!("CARGO_BIN_EXE_xtask"));
+    let printed = printed(
+        release
+            .args(["release", "--registry", "Registry.example/Team/"])
+            .args(["--repository", "https://git.example/team/operator"])
+            .arg("--programs")
+            .arg(programs)
+            .arg("--out")
+            .arg(&out),
+    );
+    (out, printed)
+}
+
+/// A release for all targets. Tests share it, because packaging takes seconds.
+static COMPLETE: LazyLock<PathBuf> = LazyLock::new(|| {
+    let (out, printed) = release("release-complete", &TARGETS, 0o755);
+    assert!(!printed.contains("NOT MADE"), "{printed}");
+    out
+});
+
+fn content(folder: &Path) -> BTreeMap<String, Vec<u8>> {
+    let files = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    files
+        .map(|file| {
+            (
+                file.file_name().unwrap().to_str().unwrap().to_owned(),
+                fs::read(&file).unwrap(),
+            )
+        })
+        .collect()
+}
+
+fn listed(archive: &Path) -> String {
+    printed(Command::new("tar").arg("-tvf").arg(archive))
+}
+
+#[test]
+fn a_release_of_the_same_binaries_is_byte_identical() {
+    // Use the file permissions that a CI artifact has after upload and download.
+    let (second, _) = release("release-2", &TARGETS, 0o600);
+    let (first, second) = (content(&COMPLETE), content(&second));
+    assert_eq!(
+        first.keys().collect::<Vec<_>>(),
+        second.keys().collect::<Vec<_>>()
+    );
+    for (name, content) in &first {
+        assert!(*content == second[name], "{name} differs");
+    }
+}
+
+#[test]
+fn every_artifact_exists_and_has_a_checksum() {
+    let out = &*COMPLETE;
+    let files = content(out);
+    let expected = [
+        format!("kubectl-rivven-{VERSION}-darwin-amd64.tar.gz"),
+        format!("kubectl-rivven-{VERSION}-darwin-arm64.tar.gz"),
+        format!("kubectl-rivven-{VERSION}-linux-amd64.tar.gz"),
+        format!("kubectl-rivven-{VERSION}-linux-arm64.tar.gz"),
+        format!("kubectl-rivven-{VERSION}.cdx.json"),
+        format!("rivven-{VERSION}.tgz"),
+        format!("rivven-backup-{VERSION}.cdx.json"),
+        format!("rivven-operator-{VERSION}-image-amd64.tar"),
+        format!("rivven-operator-{VERSION}-image-arm64.tar"),
+        format!("rivven-operator-{VERSION}.cdx.json"),
+        format!("rivven-operator-{VERSION}.tgz"),
+        format!("rivven-proxy-{VERSION}.cdx.json"),
+        format!("rivven-wal-trimmer-{VERSION}.cdx.json"),
+        format!("rivven-worker-{VERSION}-image-amd64.tar"),
+        format!("rivven-worker-{VERSION}-image-arm64.tar"),
+        format!("rivven-worker-{VERSION}.cdx.json"),
+    ];
+    let others = [
+        "SHA256SUMS",
+        "krew-rivven.yaml",
+        "rivven-crds.yaml",
+        "rivven-operator.yaml",
+    ]
+    .map(str::to_owned);
+    let mut expected = [&expected[..], &others].concat();
+    expected.sort();
+    assert_eq!(files.keys().cloned().collect::<Vec<_>>(), expected);
+
+    let checked = printed(
+        Command::new("sha256sum")
+            .args(["--check", "--strict", "SHA256SUMS"])
+            .current_dir(out),
+    );
+    assert_eq!(checked.lines().count(), files.len() - 1);
+    let sums = String::from_utf8(files["SHA256SUMS"].clone()).unwrap();
+    let krew = String::from_utf8(files["krew-rivven.yaml"].clone()).unwrap();
+    for line in sums.lines().filter(|line| line.ends_with(".tar.gz")) {
+        let (sum, name) = line.split_once("  ").unwrap();
+        assert!(
+            krew.contains(&format!("/v{VERSION}/{name}\n      sha256: {sum}\n")),
+            "{name} in {krew}"
+        );
+        let listed = listed(&out.join(name));
+        assert!(
+            listed.contains("-rwxr-xr-x") && listed.contains(" kubectl-rivven\n"),
+            "{listed}"
+        );
+        assert!(listed.contains(" LICENSE\n"), "{listed}");
+    }
+}
+
+#[test]
+fn an_image_has_the_programs_for_its_architecture_and_the_ca_bundle() {
+    let (out, said_of_others) = release("release-arm64", &TARGETS[1..2], 0o755);
+    assert_eq!(
+        said_of_others.matches("NOT MADE").count(),
+        3,
+        "{said_of_others}"
+    );
+    let image = new("image");
+    fs::create_dir_all(&image).unwrap();
+    let archive = out.join(format!("rivven-operator-{VERSION}-image-arm64.tar"));
+    printed(
+        Command::new("tar")
+            .arg("-xf")
+            .arg(archive)
+            .current_dir(&image),
+    );
+    let read = |file: &str| -> Value {
+        serde_json::from_slice(&fs::read(image.join(file)).unwrap()).unwrap()
+    };
+    let blob = |part: &Value| {
+        format!(
+            "blobs/{}",
+            part["digest"].as_str().unwrap().replace(':', "/")
+        )
+    };
+
+    let manifest = read(&blob(&read("index.json")["manifests"][0]));
+    let config = read(&blob(&manifest["config"]));
+    assert_eq!(
+        (&config["architecture"], &config["config"]["User"]),
+        (&"arm64".into(), &"65532:65532".into())
+    );
+    assert_eq!(config["config"]["Entrypoint"][0], "/rivven-operator");
+    let layer = image.join(blob(&manifest["layers"][0]));
+    let permissions = |name: &str| {
+        let listed = listed(&layer);
+        let line = listed.lines().find(|line| line.ends_with(name)).unwrap();
+        line.split(' ').next().unwrap().to_owned()
+    };
+    let content = |name: &str| printed(Command::new("tar").arg("-xzOf").arg(&layer).arg(name));
+    for name in [
+        "rivven-operator",
+        "rivven-backup",
+        "rivven-proxy",
+        "rivven-wal-trimmer",
+        "rivven-worker",
+    ] {
+        assert_eq!(
+            content(name),
+            format!("{name} for aarch64-unknown-linux-gnu")
+        );
+        assert_eq!(permissions(name), "-rwxr-xr-x");
+    }
+    // The folder must be world-readable, because the programs do not run as root.
+    assert_eq!(permissions(" etc/ssl/certs/"), "drwxr-xr-x");
+    assert_eq!(
+        permissions("etc/ssl/certs/ca-certificates.crt"),
+        "-rw-r--r--"
+    );
+    let trusted = content("etc/ssl/certs/ca-certificates.crt");
+    assert!(trusted.matches("BEGIN CERTIFICATE").count() > 50);
+
+    // Docker's `manifest.json` names the same blobs.
+    let docker = &read("manifest.json")[0];
+    assert_eq!(docker["Config"], blob(&manifest["config"]));
+    assert_eq!(docker["Layers"][0], blob(&manifest["layers"][0]));
+    assert_eq!(
+        docker["RepoTags"][0],
+        format!("registry.example/team/rivven-operator:{VERSION}")
+    );
+}
+
+#[test]
+fn charts_and_manifests_point_to_the_release_registry_and_repository() {
+    let out = &*COMPLETE;
+    let values = |chart: &str| {
+        let archive = out.join(format!("{chart}-{VERSION}.tgz"));
+        let file = format!("{chart}/values.yaml");
+        printed(Command::new("tar").arg("-xzOf").arg(archive).arg(file))
+    };
+    let manifests = fs::read_to_string(out.join("rivven-operator.yaml")).unwrap();
+    for text in [values("rivven-operator"), values("rivven"), manifests] {
+        assert!(text.contains(" registry.example/team/rivven-operator"));
+        assert!(!text.contains("localhost/"));
+    }
+    let runbooks = format!("\"https://git.example/team/operator/blob/v{VERSION}/\"");
+    assert!(values("rivven-operator").contains(&runbooks));
+}
+
+/// Rivven's authors publish different programs under the upstream names that this test searches for.
+#[test]
+fn no_file_refers_to_our_artifacts_by_an_upstream_rivven_name() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let found = Command::new("grep")
+        .args(["-rIlE", "hupe1980/rivven-(operator|worker)"])
+        .args(["--exclude-dir=target", "--exclude-dir=.git", "."])
+        .current_dir(root)
+        .output()
+        .unwrap();
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "");
+    assert_eq!(found.status.code(), Some(1));
+}
+
+#[test]
+fn release_refuses_a_non_empty_output_folder_and_leaves_it_unchanged() {
+    let out = new("release-into-papers");
+    fs::create_dir_all(&out).unwrap();
+    fs::write(out.join("mine"), "").unwrap();
+    let refused = Command::new(env!("CARGO_BIN_EXE_xtask"))
+        .args(["release", "--out"])
+        .arg(&out)
+        .output()
+        .unwrap();
+    assert!(!refused.status.success());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is not empty"));
+    assert_eq!(content(&out).len(), 1);
+}
+
+/// The image must be built with the compiler that the tests ran with.
+#[test]
+fn the_dockerfile_names_the_pinned_compiler() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
+    let pinned = read("rust-toolchain.toml");
+    let version = pinned
+        .lines()
+        .find_map(|line| line.strip_prefix("channel = "))
+        .unwrap()
+        .trim_matches('"');
+    assert!(
+        read("Dockerfile").contains(&format!("ARG BUILDER=rust:{version}-")),
+        "{version}"
+    );
+}
+
+#[test]
+fn published_crates_can_be_packaged() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let cargo = |arguments: &str| {
+        let mut cargo = Command::new("cargo");
+        cargo.current_dir(root).args(arguments.split(' '));
+        cargo
+    };
+    let metadata = printed(&mut cargo("metadata --quiet --no-deps --format-version 1"));
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let mut shipped = Vec::new();
+    for package in metadata["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let is_in = |folder| manifest.starts_with(root.join(folder));
+        let is_shipped = !is_in("tests") && !is_in("xtask");
+        assert_eq!(package["publish"].is_null(), is_shipped, "{name}");
+        shipped.extend(is_shipped.then_some(name));
+    }
+
+    let out = new("package");
+    // Cargo writes no lock file for a crate that depends on an unpublished one, as test crates do.
+    for crates in [
+        "--workspace --exclude-lockfile",
+        &format!("-p {}", shipped.join(" -p ")),
+    ] {
+        let package = format!("package {crates} --locked --no-verify --allow-dirty --target-dir");
+        printed(cargo(&package).arg(&out));
+    }
+    let license = fs::read_to_string(root.join("LICENSE")).unwrap();
+    for name in shipped {
+        let mut tar = Command::new("tar");
+        tar.arg("-xOzf")
+            .arg(out.join(format!("package/{name}-{VERSION}.crate")))
+            .arg(format!("{name}-{VERSION}/LICENSE"));
+        assert_eq!(printed(&mut tar), license, "{name}");
+    }
+}

@@ -79,28 +79,6 @@ async fn restored_records_free_their_space_as_they_expire() {
     assert!(records.iter().cloned().eq((500..1000).map(noise)));
 }
 
-/// The journal keeps expired records for as long as the backup keeps restore points.
-#[tokio::test]
-async fn the_old_files_of_a_journal_take_little_memory() {
-    const FILES: u64 = 60_000;
-    let (site, broker, follower) = followed_shop().await;
-    follower.caught_up().await;
-    let before = follower.process.peak_kib();
-    follower.stop().await;
-
-    // They are older than the restore point, so only their names are read.
-    let folder = site.path().join("journal/nightly");
-    fs::create_dir_all(&folder).unwrap();
-    for hash in 0..FILES {
-        fs::File::create(folder.join(format!("0-0-0-{hash:032x}.compacted"))).unwrap();
-    }
-    let follower = site.follow(&broker.address, 1).await;
-    follower.has_saved().await;
-    let after = follower.process.peak_kib();
-    println!("{before} KiB without the files, {after} KiB with them");
-    assert!(after < before + FILES / 10, "{before}, then {after} KiB");
-}
-
 #[tokio::test]
 async fn a_restore_into_a_running_broker_is_continued_after_a_backup_without_its_first_records() {
     let (site, broker, follower) = followed_shop().await;
@@ -119,4 +97,30 @@ async fn a_restore_into_a_running_broker_is_continued_after_a_backup_without_its
     site.create(&broker, "--keep-last 1").await;
     let result = site.read(&restore("")).await.ok();
     assert!(result["there"] == 3 && result["written"] == 4, "{result}");
+}
+
+mod long {
+    use super::*;
+
+    /// The journal keeps expired records for as long as the backup keeps restore points.
+    #[tokio::test]
+    async fn the_old_files_of_a_journal_take_little_memory() {
+        const FILES: u64 = 60_000;
+        let (site, broker, follower) = followed_shop().await;
+        follower.caught_up().await;
+        let before = follower.process.peak_kib();
+        follower.stop().await;
+
+        // They are older than the restore point, so only their names are read.
+        let folder = site.path().join("journal/nightly");
+        fs::create_dir_all(&folder).unwrap();
+        for hash in 0..FILES {
+            fs::File::create(folder.join(format!("0-0-0-{hash:032x}.compacted"))).unwrap();
+        }
+        let follower = site.follow(&broker.address, 1).await;
+        follower.has_saved().await;
+        let after = follower.process.peak_kib();
+        println!("{before} KiB without the files, {after} KiB with them");
+        assert!(after < before + FILES / 10, "{before}, then {after} KiB");
+    }
 }

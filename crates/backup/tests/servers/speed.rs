@@ -165,22 +165,6 @@ fn compare_with_copies(what: &str, site: Site) {
     assert!(!bounds::are_exact() || rebuilt.seconds < 2.0 * of_volume.seconds);
 }
 
-#[tokio::test]
-async fn rebuild_of_random_bytes() {
-    compare_with_copies("random bytes", archive_of(random_bytes).await);
-}
-
-#[tokio::test]
-async fn rebuild_of_a_journal() {
-    let broker = archive_of(json).await.restored("").await;
-    let site = Site::with(&[]).await;
-    let follower = site.follow(&broker.address, 1).await;
-    follower.has_saved().await;
-    follower.stop().await;
-    drop(broker);
-    compare_with_copies("JSON in the journal", site);
-}
-
 mod benchmark {
     use super::*;
 
@@ -208,5 +192,21 @@ mod long {
         let (rebuilt, _) = rebuild(&site);
         println!("rebuild of {rebuilt}, with {:.0} MiB", rebuilt.mib);
         assert!(rebuilt.written > 180_000_000 && rebuilt.mib < MOST_MIB);
+    }
+
+    #[tokio::test]
+    async fn rebuild_of_random_bytes() {
+        compare_with_copies("random bytes", archive_of(random_bytes).await);
+    }
+
+    #[tokio::test]
+    async fn rebuild_of_a_journal() {
+        let broker = archive_of(json).await.restored("").await;
+        let site = Site::with(&[]).await;
+        let follower = site.follow(&broker.address, 1).await;
+        follower.has_saved().await;
+        follower.stop().await;
+        drop(broker);
+        compare_with_copies("JSON in the journal", site);
     }
 }

@@ -53,106 +53,6 @@ async fn throughput<C: Client>(
 }
 
 #[tokio::test]
-async fn producers_are_measured_against_plaintext_and_take_little_memory() {
-    let pod = Pod::new();
-    let (proxy, _broker) = pod.start().await;
-    let (mut plain, mut secure) = (Vec::new(), Vec::new());
-    for _ in 0..PRODUCERS {
-        plain.push(tcp(2, pod.broker).await);
-        secure.push(pod.connect(2).await);
-    }
-    let record = publish("t", 0, vec![b'x'; 1024]);
-    // Creates the topic.
-    plain[0].request(&publish("t", 0, vec![0])).await.unwrap();
-    // The proxy saves ordinary clients a delayed ACK on each answer, which hides its own cost.
-    // Plaintext clients with TCP_QUICKACK have no such delay, so that comparison shows the cost.
-    for (clients, quickack) in [("ordinary", false), ("TCP_QUICKACK", true)] {
-        let acknowledge = |stream: &TcpStream| {
-            if quickack {
-                stream.set_quickack(true).unwrap();
-            }
-        };
-        let mut ratios = Vec::new();
-        for pair in 0..scale() * 4 - 3 {
-            let (direct, proxied) = (
-                throughput(&mut plain, &record, acknowledge),
-                throughput(&mut secure, &record, |_| {}),
-            );
-            let (direct, proxied) = if pair % 2 == 0 {
-                (direct.await, proxied.await)
-            } else {
-                let proxied = proxied.await;
-                (direct.await, proxied)
-            };
-            println!("plaintext {direct:.0} records/s, mutual TLS {proxied:.0} records/s");
-            ratios.push(proxied / direct);
-        }
-        ratios.sort_by(f64::total_cmp);
-        let (median, peak) = (ratios[ratios.len() / 2], proxy.peak_kib());
-        let (pairs, is_checked) = (ratios.len(), scale() > 1 && !quickack);
-        let check = if is_checked { "checked" } else { "not checked" };
-        println!(
-            "{PRODUCERS} {clients} producers: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB"
-        );
-        assert!(peak < MAX_KIB);
-        assert!(!is_checked || median >= min_ratio());
-    }
-}
-
-#[tokio::test]
-async fn rules_are_measured_against_the_byte_relay() {
-    let mut policy = policy();
-    for number in 0..1000 {
-        policy["topics"][format!("topic-{number}")] = json!({"analytics": ["Read"]});
-    }
-    // Small records are the most work for the proxy, which finds the end of each.
-    for (load, request) in [
-        ("single records", publish("orders", 0, vec![b'x'; 1024])),
-        (
-            "batches",
-            publish_batch("orders", 0, vec![vec![b'x'; 128]; 100]),
-        ),
-    ] {
-        let guarded = Pod::guarded(&policy).with_mutual_tls();
-        let relay = Pod {
-            broker: guarded.broker,
-            ..Pod::new()
-        };
-        let ((proxy, _broker), _relay) =
-            (guarded.start_with_orders().await, relay.start_proxy().await);
-        let mut sides = [Vec::new(), Vec::new()];
-        for client in (1..).take(PRODUCERS) {
-            let mut stream = guarded.connect(client).await;
-            log_in(&mut stream, "order-service", PASSWORD)
-                .await
-                .unwrap();
-            sides[0].push(relay.connect(client).await);
-            sides[1].push(stream);
-        }
-        let mut ratios = Vec::new();
-        for pair in 0..scale() as usize * 4 - 3 {
-            let mut rates = [0.0; 2];
-            for side in [pair % 2, 1 - pair % 2] {
-                rates[side] = throughput(&mut sides[side], &request, |_| {}).await;
-            }
-            let [relayed, checked] = rates;
-            println!("byte relay {relayed:.0} records/s, rules {checked:.0} records/s");
-            ratios.push(checked / relayed);
-        }
-        ratios.sort_by(f64::total_cmp);
-        let (median, pairs, peak) = (ratios[ratios.len() / 2], ratios.len(), proxy.peak_kib());
-        let check = if scale() > 1 {
-            "checked"
-        } else {
-            "not checked"
-        };
-        println!("{load}: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB");
-        assert!(peak < MAX_KIB);
-        assert!(scale() == 1 || median >= min_ratio());
-    }
-}
-
-#[tokio::test]
 async fn idle_connections_take_little_memory() {
     for flags in [vec![], vec!["--inspect"]] {
         measure_idle(Pod {
@@ -181,61 +81,165 @@ async fn measure_idle(pod: Pod) {
     assert!(peak < MAX_KIB);
 }
 
-/// The published clients do not set `TCP_QUICKACK`. The ratio to clients that do is only printed.
-#[tokio::test]
-async fn workarounds_are_measured_against_the_bare_broker() {
-    let mut medians = Vec::new();
-    for (load, request) in [
-        ("single records", publish("orders", 0, vec![b'x'; 1024])),
-        (
-            "batches",
-            publish_batch(
-                "orders",
-                0,
-                vec![vec![b'x'; 128]; if scale() > 1 { 100 } else { 10 }],
-            ),
-        ),
-    ] {
-        let pod = Pod::inspecting();
-        let (proxy, broker) = pod.start_with_orders().await;
-        let mut sides = [Vec::new(), Vec::new(), Vec::new()];
-        for client in (1..).take(PRODUCERS) {
-            for (side, address) in sides.iter_mut().zip([pod.broker, pod.listen, pod.broker]) {
-                side.push(tcp(client, address).await);
-            }
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn producers_are_measured_against_plaintext_and_take_little_memory() {
+        let pod = Pod::new();
+        let (proxy, _broker) = pod.start().await;
+        let (mut plain, mut secure) = (Vec::new(), Vec::new());
+        for _ in 0..PRODUCERS {
+            plain.push(tcp(2, pod.broker).await);
+            secure.push(pod.connect(2).await);
         }
-        let (mut ratios, mut broker_seconds) = ([Vec::new(), Vec::new()], 0.0);
-        for round in 0..scale() * 4 - 3 {
-            let mut rates = [0.0; 3];
-            for side in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
-                let acknowledge = |stream: &TcpStream| {
-                    if side == 2 {
-                        stream.set_quickack(true).unwrap();
-                    }
+        let record = publish("t", 0, vec![b'x'; 1024]);
+        // Creates the topic.
+        plain[0].request(&publish("t", 0, vec![0])).await.unwrap();
+        // The proxy saves ordinary clients a delayed ACK on each answer, which hides its own cost.
+        // Plaintext clients with TCP_QUICKACK have no such delay, so that comparison shows the cost.
+        for (clients, quickack) in [("ordinary", false), ("TCP_QUICKACK", true)] {
+            let acknowledge = |stream: &TcpStream| {
+                if quickack {
+                    stream.set_quickack(true).unwrap();
+                }
+            };
+            let mut ratios = Vec::new();
+            for pair in 0..scale() * 4 - 3 {
+                let (direct, proxied) = (
+                    throughput(&mut plain, &record, acknowledge),
+                    throughput(&mut secure, &record, |_| {}),
+                );
+                let (direct, proxied) = if pair % 2 == 0 {
+                    (direct.await, proxied.await)
+                } else {
+                    let proxied = proxied.await;
+                    (direct.await, proxied)
                 };
-                let before = broker.process.cpu_seconds();
-                rates[side] = throughput(&mut sides[side], &request, acknowledge).await;
-                if side == 1 {
-                    broker_seconds += broker.process.cpu_seconds() - before;
+                println!("plaintext {direct:.0} records/s, mutual TLS {proxied:.0} records/s");
+                ratios.push(proxied / direct);
+            }
+            ratios.sort_by(f64::total_cmp);
+            let (median, peak) = (ratios[ratios.len() / 2], proxy.peak_kib());
+            let (pairs, is_checked) = (ratios.len(), scale() > 1 && !quickack);
+            let check = if is_checked { "checked" } else { "not checked" };
+            println!(
+                "{PRODUCERS} {clients} producers: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB"
+            );
+            assert!(peak < MAX_KIB);
+            assert!(!is_checked || median >= min_ratio());
+        }
+    }
+
+    #[tokio::test]
+    async fn rules_are_measured_against_the_byte_relay() {
+        let mut policy = policy();
+        for number in 0..1000 {
+            policy["topics"][format!("topic-{number}")] = json!({"analytics": ["Read"]});
+        }
+        // Small records are the most work for the proxy, which finds the end of each.
+        for (load, request) in [
+            ("single records", publish("orders", 0, vec![b'x'; 1024])),
+            (
+                "batches",
+                publish_batch("orders", 0, vec![vec![b'x'; 128]; 100]),
+            ),
+        ] {
+            let guarded = Pod::guarded(&policy).with_mutual_tls();
+            let relay = Pod {
+                broker: guarded.broker,
+                ..Pod::new()
+            };
+            let ((proxy, _broker), _relay) =
+                (guarded.start_with_orders().await, relay.start_proxy().await);
+            let mut sides = [Vec::new(), Vec::new()];
+            for client in (1..).take(PRODUCERS) {
+                let mut stream = guarded.connect(client).await;
+                log_in(&mut stream, "order-service", PASSWORD)
+                    .await
+                    .unwrap();
+                sides[0].push(relay.connect(client).await);
+                sides[1].push(stream);
+            }
+            let mut ratios = Vec::new();
+            for pair in 0..scale() as usize * 4 - 3 {
+                let mut rates = [0.0; 2];
+                for side in [pair % 2, 1 - pair % 2] {
+                    rates[side] = throughput(&mut sides[side], &request, |_| {}).await;
+                }
+                let [relayed, checked] = rates;
+                println!("byte relay {relayed:.0} records/s, rules {checked:.0} records/s");
+                ratios.push(checked / relayed);
+            }
+            ratios.sort_by(f64::total_cmp);
+            let (median, pairs, peak) = (ratios[ratios.len() / 2], ratios.len(), proxy.peak_kib());
+            let check = if scale() > 1 {
+                "checked"
+            } else {
+                "not checked"
+            };
+            println!("{load}: ratio {median:.2} (median of {pairs}, {check}), peak RSS {peak} KiB");
+            assert!(peak < MAX_KIB);
+            assert!(scale() == 1 || median >= min_ratio());
+        }
+    }
+
+    /// The published clients do not set `TCP_QUICKACK`. The ratio to clients that do is only printed.
+    #[tokio::test]
+    async fn workarounds_are_measured_against_the_bare_broker() {
+        let mut medians = Vec::new();
+        for (load, request) in [
+            ("single records", publish("orders", 0, vec![b'x'; 1024])),
+            (
+                "batches",
+                publish_batch(
+                    "orders",
+                    0,
+                    vec![vec![b'x'; 128]; if scale() > 1 { 100 } else { 10 }],
+                ),
+            ),
+        ] {
+            let pod = Pod::inspecting();
+            let (proxy, broker) = pod.start_with_orders().await;
+            let mut sides = [Vec::new(), Vec::new(), Vec::new()];
+            for client in (1..).take(PRODUCERS) {
+                for (side, address) in sides.iter_mut().zip([pod.broker, pod.listen, pod.broker]) {
+                    side.push(tcp(client, address).await);
                 }
             }
-            let [ordinary, proxied, quickack] = rates;
+            let (mut ratios, mut broker_seconds) = ([Vec::new(), Vec::new()], 0.0);
+            for round in 0..scale() * 4 - 3 {
+                let mut rates = [0.0; 3];
+                for side in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
+                    let acknowledge = |stream: &TcpStream| {
+                        if side == 2 {
+                            stream.set_quickack(true).unwrap();
+                        }
+                    };
+                    let before = broker.process.cpu_seconds();
+                    rates[side] = throughput(&mut sides[side], &request, acknowledge).await;
+                    if side == 1 {
+                        broker_seconds += broker.process.cpu_seconds() - before;
+                    }
+                }
+                let [ordinary, proxied, quickack] = rates;
+                println!(
+                    "bare {ordinary:.0}, bare with TCP_QUICKACK {quickack:.0}, proxy {proxied:.0} records/s"
+                );
+                ratios[0].push(proxied / ordinary);
+                ratios[1].push(proxied / quickack);
+            }
+            let [ordinary, quickack] = ratios.map(|mut ratios| {
+                ratios.sort_by(f64::total_cmp);
+                ratios[ratios.len() / 2]
+            });
+            let (seconds, peak) = (proxy.cpu_seconds(), proxy.peak_kib());
             println!(
-                "bare {ordinary:.0}, bare with TCP_QUICKACK {quickack:.0}, proxy {proxied:.0} records/s"
+                "{load}: median ratio {ordinary:.2}, with TCP_QUICKACK {quickack:.2}; CPU of the proxy {seconds:.2} s, of the broker behind it {broker_seconds:.2} s; peak RSS {peak} KiB"
             );
-            ratios[0].push(proxied / ordinary);
-            ratios[1].push(proxied / quickack);
+            assert!(peak < MAX_KIB);
+            medians.push(ordinary);
         }
-        let [ordinary, quickack] = ratios.map(|mut ratios| {
-            ratios.sort_by(f64::total_cmp);
-            ratios[ratios.len() / 2]
-        });
-        let (seconds, peak) = (proxy.cpu_seconds(), proxy.peak_kib());
-        println!(
-            "{load}: median ratio {ordinary:.2}, with TCP_QUICKACK {quickack:.2}; CPU of the proxy {seconds:.2} s, of the broker behind it {broker_seconds:.2} s; peak RSS {peak} KiB"
-        );
-        assert!(peak < MAX_KIB);
-        medians.push(ordinary);
+        assert!(scale() == 1 || medians.iter().all(|median| *median >= min_ratio()));
     }
-    assert!(scale() == 1 || medians.iter().all(|median| *median >= min_ratio()));
 }

@@ -75,37 +75,6 @@ async fn a_cut_between_the_syncs_of_index_and_segment_loses_nothing() {
 }
 
 #[tokio::test]
-async fn without_the_check_that_cut_hides_all_records_and_a_later_check_reports_it() {
-    for kind in ["ext4", "xfs"] {
-        let (disk, pod, mut acknowledged) = cut_between_syncs(kind).await;
-        let broker = pod.broker().await;
-        let mut client = Client::new(&pod).await;
-        assert_eq!(client.missing(0, &acknowledged).await, 480);
-        let reused = client.publish(0, 48, 4000).await.unwrap();
-        assert!(reused.contains_key(&0));
-        drop(broker);
-
-        let Summary { damaged, .. } = check(&disk.path);
-        println!("{kind}: {damaged}");
-        assert!(damaged.starts_with("orders/0: the broker went back from offset 479 to 0"));
-        let broker = pod.broker().await;
-        let mut client = Client::new(&pod).await;
-        let new = client.publish(0, 1, 1).await.unwrap();
-        assert!(new.contains_key(&480));
-        acknowledged.extend(reused.into_iter().chain(new));
-        assert_eq!(client.missing(0, &acknowledged).await, 0);
-        drop(broker);
-        assert_eq!(
-            check(&disk.path),
-            Summary {
-                damaged,
-                ..Summary::default()
-            }
-        );
-    }
-}
-
-#[tokio::test]
 async fn records_that_were_hidden_come_back_if_nobody_has_published_since() {
     let (disk, pod, acknowledged) = cut_between_syncs("ext4").await;
     drop(pod.broker().await);
@@ -237,7 +206,42 @@ async fn random_cuts_lose_nothing_on_ext4() {
     random_cuts("ext4").await;
 }
 
-#[tokio::test]
-async fn random_cuts_lose_nothing_on_xfs() {
-    random_cuts("xfs").await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_the_check_that_cut_hides_all_records_and_a_later_check_reports_it() {
+        for kind in ["ext4", "xfs"] {
+            let (disk, pod, mut acknowledged) = cut_between_syncs(kind).await;
+            let broker = pod.broker().await;
+            let mut client = Client::new(&pod).await;
+            assert_eq!(client.missing(0, &acknowledged).await, 480);
+            let reused = client.publish(0, 48, 4000).await.unwrap();
+            assert!(reused.contains_key(&0));
+            drop(broker);
+
+            let Summary { damaged, .. } = check(&disk.path);
+            println!("{kind}: {damaged}");
+            assert!(damaged.starts_with("orders/0: the broker went back from offset 479 to 0"));
+            let broker = pod.broker().await;
+            let mut client = Client::new(&pod).await;
+            let new = client.publish(0, 1, 1).await.unwrap();
+            assert!(new.contains_key(&480));
+            acknowledged.extend(reused.into_iter().chain(new));
+            assert_eq!(client.missing(0, &acknowledged).await, 0);
+            drop(broker);
+            assert_eq!(
+                check(&disk.path),
+                Summary {
+                    damaged,
+                    ..Summary::default()
+                }
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn random_cuts_lose_nothing_on_xfs() {
+        random_cuts("xfs").await;
+    }
 }

@@ -68,23 +68,27 @@ async fn a_difference_starts_a_copy_from_mariadb() {
     a_difference_is_repaired(Engine::Mariadb, 1).await;
 }
 
-#[tokio::test]
-async fn without_copies_a_table_is_stale_until_it_is_equal_again() {
-    let broker = Broker::start().await;
-    let database = Database::start(Engine::Postgres).await;
-    let (worker, table) = start(&broker, &database, "never", 1).await;
-    verdict(&worker, "equal").await;
-    forge(&broker, &[("insert", &table, json!({ "id": "2" }))]).await;
-    is_stale(&worker, &table, "").await;
-    database.execute(&["INSERT INTO t VALUES (2)".into()]).await;
-    verdict(&worker, "equal").await;
-    worker
-        .reports("in", |it| it["stale_tables"].is_null())
-        .await;
-    assert_eq!(broker.records("cdc.events").await.len(), 3);
+mod long {
+    use super::*;
 
-    // A record without its key says nothing about any row.
-    forge(&broker, &[("insert", &table, json!({}))]).await;
-    let report = verdict(&worker, "unknown").await;
-    assert_eq!(report["stale_tables"], Value::Null);
+    #[tokio::test]
+    async fn without_copies_a_table_is_stale_until_it_is_equal_again() {
+        let broker = Broker::start().await;
+        let database = Database::start(Engine::Postgres).await;
+        let (worker, table) = start(&broker, &database, "never", 1).await;
+        verdict(&worker, "equal").await;
+        forge(&broker, &[("insert", &table, json!({ "id": "2" }))]).await;
+        is_stale(&worker, &table, "").await;
+        database.execute(&["INSERT INTO t VALUES (2)".into()]).await;
+        verdict(&worker, "equal").await;
+        worker
+            .reports("in", |it| it["stale_tables"].is_null())
+            .await;
+        assert_eq!(broker.records("cdc.events").await.len(), 3);
+
+        // A record without its key says nothing about any row.
+        forge(&broker, &[("insert", &table, json!({}))]).await;
+        let report = verdict(&worker, "unknown").await;
+        assert_eq!(report["stale_tables"], Value::Null);
+    }
 }

@@ -270,95 +270,99 @@ async fn compare(
     (medians, peak_mib)
 }
 
-#[tokio::test]
-async fn sources_publish_about_as_fast_as_plain_broker_connections() {
-    let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
-    let rows = rows_or(if is_full { 240_000 } else { 200 });
-    let (broker, database) = (Broker::start_on_disk().await, Postgres::start("").await);
-    let is_in_memory = rustix::fs::statfs(broker.data.path()).unwrap().f_type == TMPFS_MAGIC;
-    assert!(!(is_full && is_in_memory), "/var/tmp must be on a disk");
-    let mut lines = vec![
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn sources_publish_about_as_fast_as_plain_broker_connections() {
+        let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
+        let rows = rows_or(if is_full { 240_000 } else { 200 });
+        let (broker, database) = (Broker::start_on_disk().await, Postgres::start("").await);
+        let is_in_memory = rustix::fs::statfs(broker.data.path()).unwrap().f_type == TMPFS_MAGIC;
+        assert!(!(is_full && is_in_memory), "/var/tmp must be on a disk");
+        let mut lines = vec![
         "| Work | Partitions | Rows | Runs | Worker | 90 bare connections | Ratio | Peak memory |"
             .to_owned(),
         "|---|---|---|---|---|---|---|---|".to_owned(),
     ];
-    let mut holds = true;
-    for partitions in [1, 6] {
-        for (name, title, work, rows, target) in [
-            ("copy", "copy", Work::Copy, rows.min(80_000), 0.8),
-            (
-                "stream",
-                "stream, `ordering: row`",
-                Work::Stream("row"),
-                rows,
-                0.9,
-            ),
-        ] {
-            let pairs = if is_full { 5 } else { 1 };
-            let ([rate, bare, ratio], peak_mib) =
-                compare(&broker, &database, (name, partitions), work, (pairs, rows)).await;
-            holds &= ratio >= bounds::limit(target, target / 3.0) && peak_mib < MAX_MIB;
-            lines.push(format!("| {title} | {partitions} | {rows} | {pairs} | {rate:.0}/s | {bare:.0}/s | {ratio:.2} | {peak_mib} MiB |"));
+        let mut holds = true;
+        for partitions in [1, 6] {
+            for (name, title, work, rows, target) in [
+                ("copy", "copy", Work::Copy, rows.min(80_000), 0.8),
+                (
+                    "stream",
+                    "stream, `ordering: row`",
+                    Work::Stream("row"),
+                    rows,
+                    0.9,
+                ),
+            ] {
+                let pairs = if is_full { 5 } else { 1 };
+                let ([rate, bare, ratio], peak_mib) =
+                    compare(&broker, &database, (name, partitions), work, (pairs, rows)).await;
+                holds &= ratio >= bounds::limit(target, target / 3.0) && peak_mib < MAX_MIB;
+                lines.push(format!("| {title} | {partitions} | {rows} | {pairs} | {rate:.0}/s | {bare:.0}/s | {ratio:.2} | {peak_mib} MiB |"));
+            }
         }
-    }
-    for partitions in [1, 6, 24].into_iter().filter(|_| is_full) {
-        let (table, rows) = (format!("ordered{partitions}"), 1000 * (partitions + 1));
-        let (at, work) = ((&broker, broker.address), Work::Stream("partition"));
-        let Run { rate, peak_mib, .. } =
-            measure(at, &database, (&table, partitions), work, rows, async || ()).await;
-        holds &= peak_mib < MAX_MIB;
-        lines.push(format!("| stream, `ordering: partition` | {partitions} | {rows} | 1 | {rate:.0}/s | | | {peak_mib} MiB |"));
-    }
-    println!("\n{}", lines.join("\n"));
-    println!("pg_recvlogical: {:.0}/s", recvlogical_rate(&database, rows));
-    assert!(
-        holds || !is_full,
-        "a stream must reach a ratio of 0.9 and a copy 0.8, with less than {MAX_MIB} MiB"
-    );
-}
-
-#[tokio::test]
-async fn a_source_is_about_as_fast_through_the_proxy() {
-    let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
-    let (pairs, rows) = if is_full {
-        // Many short pairs, because the speed of a shared disk changes within seconds.
-        (15, rows_or(12_000))
-    } else {
-        (1, 200)
-    };
-    let broker = Broker::start_on_disk().await;
-    let proxy = Proxy::start(env!("CARGO_BIN_EXE_rivven-worker"), &broker, &[]).await;
-    let (database, mut ratios) = (Postgres::start("").await, Vec::new());
-    for pair in 0..pairs {
-        let (mut rates, mut seconds) = ([0.0; 2], [[0.0; 2]; 2]);
-        for side in [pair % 2, 1 - pair % 2] {
-            let (table, address) = (
-                &format!("orders{pair}{side}"),
-                [broker.address, proxy.address][side],
-            );
-            let cpu = || [&broker.process, &proxy.process].map(Process::cpu_seconds);
-            let (before, work) = (cpu(), Work::Stream("row"));
-            let run = measure(
-                (&broker, address),
-                &database,
-                (table, 1),
-                work,
-                rows,
-                async || (),
-            )
-            .await;
-            rates[side] = run.rate;
-            seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
+        for partitions in [1, 6, 24].into_iter().filter(|_| is_full) {
+            let (table, rows) = (format!("ordered{partitions}"), 1000 * (partitions + 1));
+            let (at, work) = ((&broker, broker.address), Work::Stream("partition"));
+            let Run { rate, peak_mib, .. } =
+                measure(at, &database, (&table, partitions), work, rows, async || ()).await;
+            holds &= peak_mib < MAX_MIB;
+            lines.push(format!("| stream, `ordering: partition` | {partitions} | {rows} | 1 | {rate:.0}/s | | | {peak_mib} MiB |"));
         }
-        let ([bare, proxied], [of_broker, of_proxy]) = (rates, seconds[1]);
-        println!(
-            "bare {bare:.0} rows/s, proxy {proxied:.0} rows/s; CPU of the proxy {of_proxy:.2} s, of the broker behind it {of_broker:.2} s"
+        println!("\n{}", lines.join("\n"));
+        println!("pg_recvlogical: {:.0}/s", recvlogical_rate(&database, rows));
+        assert!(
+            holds || !is_full,
+            "a stream must reach a ratio of 0.9 and a copy 0.8, with less than {MAX_MIB} MiB"
         );
-        ratios.push(proxied / bare);
     }
-    let (median, peak) = (median(ratios), proxy.process.peak_kib());
-    println!(
-        "{rows} rows with `ordering: row`: ratio {median:.2} (median of {pairs}), peak RSS of the proxy {peak} KiB"
-    );
-    assert!(peak < 32 * 1024 && (!is_full || median >= bounds::limit(0.9, 0.3)));
+
+    #[tokio::test]
+    async fn a_source_is_about_as_fast_through_the_proxy() {
+        let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
+        let (pairs, rows) = if is_full {
+            // Many short pairs, because the speed of a shared disk changes within seconds.
+            (15, rows_or(12_000))
+        } else {
+            (1, 200)
+        };
+        let broker = Broker::start_on_disk().await;
+        let proxy = Proxy::start(env!("CARGO_BIN_EXE_rivven-worker"), &broker, &[]).await;
+        let (database, mut ratios) = (Postgres::start("").await, Vec::new());
+        for pair in 0..pairs {
+            let (mut rates, mut seconds) = ([0.0; 2], [[0.0; 2]; 2]);
+            for side in [pair % 2, 1 - pair % 2] {
+                let (table, address) = (
+                    &format!("orders{pair}{side}"),
+                    [broker.address, proxy.address][side],
+                );
+                let cpu = || [&broker.process, &proxy.process].map(Process::cpu_seconds);
+                let (before, work) = (cpu(), Work::Stream("row"));
+                let run = measure(
+                    (&broker, address),
+                    &database,
+                    (table, 1),
+                    work,
+                    rows,
+                    async || (),
+                )
+                .await;
+                rates[side] = run.rate;
+                seconds[side] = [0, 1].map(|index| cpu()[index] - before[index]);
+            }
+            let ([bare, proxied], [of_broker, of_proxy]) = (rates, seconds[1]);
+            println!(
+                "bare {bare:.0} rows/s, proxy {proxied:.0} rows/s; CPU of the proxy {of_proxy:.2} s, of the broker behind it {of_broker:.2} s"
+            );
+            ratios.push(proxied / bare);
+        }
+        let (median, peak) = (median(ratios), proxy.process.peak_kib());
+        println!(
+            "{rows} rows with `ordering: row`: ratio {median:.2} (median of {pairs}), peak RSS of the proxy {peak} KiB"
+        );
+        assert!(peak < 32 * 1024 && (!is_full || median >= bounds::limit(0.9, 0.3)));
+    }
 }

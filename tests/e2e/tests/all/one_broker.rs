@@ -48,138 +48,6 @@ fn suggested(place: &Place, message: &str, begins: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn lost_records_are_restored_and_newer_records_are_kept() -> Result<()> {
-    let place = Place::new("gone").await?;
-    place.cluster("x", json!({})).await?;
-    for topic in ["orders", "audit"] {
-        place.topic(topic, "x", json!({})).await?;
-        place.topic_is(topic, Phase::Ready).await?;
-        place.publish("rivven-x-0", topic, ["before"]).await?;
-    }
-    place.backup("x").await?;
-    let backup_reports = async |reason: &str| {
-        let has = |backup: Option<RivvenBackup>| {
-            backup?
-                .status
-                .filter(|status| status.reason.as_deref() == Some(reason))
-        };
-        wait::watched(reason, &place.api(), "quickstart", has).await
-    };
-    ensure!(
-        backup_reports("AsWanted").await?.records == Some(2),
-        "the canary is not saved"
-    );
-
-    let [lose, _] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
-    place.shell(&lose.replace("orders", "x")).await?;
-    let message = reported(&place, "RecordsGone").await?;
-    ensure!(place.topics("rivven-x-0").await?.is_empty());
-    place.publish("rivven-x-0", "orders", ["since"]).await?;
-    run(
-        &place,
-        "kubectl create job --from=cronjob/rivven-backup-quickstart empty",
-    )
-    .await?;
-    let protected = backup_reports("RecordsGone")
-        .await?
-        .message
-        .context("a message")?;
-    place.operator()?.kill().await?;
-    place.operator()?.leading().await?;
-
-    // The status must contain the commands of `docs/on-call.md`, with the names filled in.
-    let [restore, confirm] = on_call("Records are lost")?;
-    let restore = restore
-        .replace("BACKUP", "quickstart")
-        .replace("--point POINT", command(&message, "--point")?);
-    ensure!(
-        restore.starts_with(&suggested(&place, &message, "kubectl rivven restore")?)
-            && confirm == suggested(&place, &message, "kubectl annotate")?,
-        "{message}"
-    );
-    place
-        .shell(&restore.replace("OLD=NEW", "orders=orders-restored"))
-        .await?;
-    ensure!(reported(&place, "RecordsGone").await? == message);
-    place.shell(&confirm).await?;
-    run(&place, command(&protected, "kubectl annotate")?).await?;
-    place.as_wanted("x").await?;
-    backup_reports("AsWanted").await?;
-    for topic in ["orders", "audit"] {
-        place.topic_is(topic, Phase::Ready).await?;
-    }
-    for (topic, value) in [
-        ("orders", "since"),
-        ("orders-restored", "before"),
-        ("audit", "before"),
-    ] {
-        ensure!(
-            place.records("rivven-x-0", topic).await? == [value],
-            "{topic}"
-        );
-    }
-    place.done().await
-}
-
-#[tokio::test]
-async fn a_full_disk_is_reported_and_repaired_outside_the_maintenance_window() -> Result<()> {
-    let place = Place::new("refused-writes").await?;
-    let windows = json!([{ "schedule": "0 3 29 2 *", "durationMinutes": 60 }]);
-    place
-        .cluster("x", json!({ "maintenanceWindows": windows }))
-        .await?;
-    place.as_wanted("x").await?;
-    let mut broker = place.connect("rivven-x-0").await?;
-    let (mut acknowledged, mut refused) = (0, 0);
-    // Retry like a producer: after one rejected write, a disk block may still fit the small canary.
-    while refused < 5 {
-        match broker
-            .publish_to_partition("orders", 0, None::<Vec<u8>>, vec![b'x'; 500_000])
-            .await
-        {
-            Ok(_) => acknowledged += 1,
-            Err(_) => refused += 1,
-        }
-        ensure!(acknowledged < 2000, "the disk is never full");
-    }
-    let full = Instant::now();
-    let message = reported(&place, "WritesRefused").await?;
-    println!("reported {:.1?} after the disk was full", full.elapsed());
-    ensure!(message.contains("No space left"), "{message}");
-
-    let [first] = on_call("First commands")?;
-    for line in first.lines() {
-        // The plugin's exit code reports the fault.
-        let printed = place.shell(&format!("{line} || true")).await?;
-        ensure!(printed.contains("refused a write"), "{line}: {printed}");
-    }
-    let [look] = on_call("No records are accepted")?;
-    place.shell(&look).await?;
-
-    let before = place.pods("x").await?;
-    let [grow, restart] = on_call("A disk is full")?;
-    place.shell(&grow.replace("SIZE", "640Mi")).await?;
-    place.restarted("x", &before).await?;
-    place.publish("rivven-x-0", "orders", ["after"]).await?;
-
-    let before = place.pods("x").await?;
-    ensure!(
-        run(&place, "kubectl rivven restart x")
-            .await?
-            .contains("window opens at")
-    );
-    let message = reported(&place, "OutsideMaintenanceWindow").await?;
-    ensure!(
-        suggested(&place, &message, "kubectl rivven restart")? == restart,
-        "{message}"
-    );
-    place.shell(&restart).await?;
-    place.restarted("x", &before).await?;
-    ensure!(place.records("rivven-x-0", "orders").await?.len() == acknowledged + 1);
-    place.done().await
-}
-
-#[tokio::test]
 async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Result<()> {
     let place = Place::new("image").await?;
     // With this policy, the kubelet queries no registry for the missing image.
@@ -202,4 +70,140 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
     place.restarted("x", &before).await?;
     ensure!(place.records("rivven-x-0", "orders").await? == ["meanwhile"]);
     place.done().await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn lost_records_are_restored_and_newer_records_are_kept() -> Result<()> {
+        let place = Place::new("gone").await?;
+        place.cluster("x", json!({})).await?;
+        for topic in ["orders", "audit"] {
+            place.topic(topic, "x", json!({})).await?;
+            place.topic_is(topic, Phase::Ready).await?;
+            place.publish("rivven-x-0", topic, ["before"]).await?;
+        }
+        place.backup("x").await?;
+        let backup_reports = async |reason: &str| {
+            let has = |backup: Option<RivvenBackup>| {
+                backup?
+                    .status
+                    .filter(|status| status.reason.as_deref() == Some(reason))
+            };
+            wait::watched(reason, &place.api(), "quickstart", has).await
+        };
+        ensure!(
+            backup_reports("AsWanted").await?.records == Some(2),
+            "the canary is not saved"
+        );
+
+        let [lose, _] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
+        place.shell(&lose.replace("orders", "x")).await?;
+        let message = reported(&place, "RecordsGone").await?;
+        ensure!(place.topics("rivven-x-0").await?.is_empty());
+        place.publish("rivven-x-0", "orders", ["since"]).await?;
+        run(
+            &place,
+            "kubectl create job --from=cronjob/rivven-backup-quickstart empty",
+        )
+        .await?;
+        let protected = backup_reports("RecordsGone")
+            .await?
+            .message
+            .context("a message")?;
+        place.operator()?.kill().await?;
+        place.operator()?.leading().await?;
+
+        // The status must contain the commands of `docs/on-call.md`, with the names filled in.
+        let [restore, confirm] = on_call("Records are lost")?;
+        let restore = restore
+            .replace("BACKUP", "quickstart")
+            .replace("--point POINT", command(&message, "--point")?);
+        ensure!(
+            restore.starts_with(&suggested(&place, &message, "kubectl rivven restore")?)
+                && confirm == suggested(&place, &message, "kubectl annotate")?,
+            "{message}"
+        );
+        place
+            .shell(&restore.replace("OLD=NEW", "orders=orders-restored"))
+            .await?;
+        ensure!(reported(&place, "RecordsGone").await? == message);
+        place.shell(&confirm).await?;
+        run(&place, command(&protected, "kubectl annotate")?).await?;
+        place.as_wanted("x").await?;
+        backup_reports("AsWanted").await?;
+        for topic in ["orders", "audit"] {
+            place.topic_is(topic, Phase::Ready).await?;
+        }
+        for (topic, value) in [
+            ("orders", "since"),
+            ("orders-restored", "before"),
+            ("audit", "before"),
+        ] {
+            ensure!(
+                place.records("rivven-x-0", topic).await? == [value],
+                "{topic}"
+            );
+        }
+        place.done().await
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_is_reported_and_repaired_outside_the_maintenance_window() -> Result<()> {
+        let place = Place::new("refused-writes").await?;
+        let windows = json!([{ "schedule": "0 3 29 2 *", "durationMinutes": 60 }]);
+        place
+            .cluster("x", json!({ "maintenanceWindows": windows }))
+            .await?;
+        place.as_wanted("x").await?;
+        let mut broker = place.connect("rivven-x-0").await?;
+        let (mut acknowledged, mut refused) = (0, 0);
+        // Retry like a producer: after one rejected write, a disk block may still fit the small canary.
+        while refused < 5 {
+            match broker
+                .publish_to_partition("orders", 0, None::<Vec<u8>>, vec![b'x'; 500_000])
+                .await
+            {
+                Ok(_) => acknowledged += 1,
+                Err(_) => refused += 1,
+            }
+            ensure!(acknowledged < 2000, "the disk is never full");
+        }
+        let full = Instant::now();
+        let message = reported(&place, "WritesRefused").await?;
+        println!("reported {:.1?} after the disk was full", full.elapsed());
+        ensure!(message.contains("No space left"), "{message}");
+
+        let [first] = on_call("First commands")?;
+        for line in first.lines() {
+            // The plugin's exit code reports the fault.
+            let printed = place.shell(&format!("{line} || true")).await?;
+            ensure!(printed.contains("refused a write"), "{line}: {printed}");
+        }
+        let [look] = on_call("No records are accepted")?;
+        place.shell(&look).await?;
+
+        let before = place.pods("x").await?;
+        let [grow, restart] = on_call("A disk is full")?;
+        place.shell(&grow.replace("SIZE", "640Mi")).await?;
+        place.restarted("x", &before).await?;
+        place.publish("rivven-x-0", "orders", ["after"]).await?;
+
+        let before = place.pods("x").await?;
+        ensure!(
+            run(&place, "kubectl rivven restart x")
+                .await?
+                .contains("window opens at")
+        );
+        let message = reported(&place, "OutsideMaintenanceWindow").await?;
+        ensure!(
+            suggested(&place, &message, "kubectl rivven restart")? == restart,
+            "{message}"
+        );
+        place.shell(&restart).await?;
+        place.restarted("x", &before).await?;
+        ensure!(place.records("rivven-x-0", "orders").await?.len() == acknowledged + 1);
+        place.done().await
+    }
 }

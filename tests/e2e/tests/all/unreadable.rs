@@ -51,68 +51,73 @@ async fn the_on_call_runbook_removes_finalizers_without_an_operator() -> Result<
     place.done().await
 }
 
-#[tokio::test]
-async fn a_too_deeply_nested_connect_and_a_deleted_namespace_block_no_other_object() -> Result<()> {
-    let lost = Place::bare("lost", "restricted").await?;
-    let (name, namespaces) = (
-        lost.namespace.clone(),
-        Api::<Namespace>::all(lost.client.clone()),
-    );
-    let place =
-        Place::with_operator("unreadable", &[&format!("watchNamespaces[1]={name}")]).await?;
-    make(&place).await?;
-    lost.done().await?;
-    wait::until("the namespace gone", || async {
-        Ok(namespaces.get_opt(&name).await?.is_none().then_some(()))
-    })
-    .await?;
+mod long {
+    use super::*;
 
-    let operator = place.operator()?;
-    let before: Vec<_> = operator
-        .pods()
-        .await?
-        .iter()
-        .map(ResourceExt::uid)
-        .collect();
-    operator.kill().await?;
-    place.ready_cluster("x").await?;
-    let pods = Api::<Pod>::namespaced(place.client.clone(), &operator.namespace);
-    let now = operator.pods().await?;
-    ensure!(
-        now.iter().all(|pod| !before.contains(&pod.uid())),
-        "it was started anew"
-    );
-    wait::until("the lost namespace is told", || async {
-        for pod in &now {
-            let log = pods.logs(&pod.name_any(), &LogParams::default()).await?;
-            if log.contains(&format!("namespace {name} cannot be read")) {
-                return Ok(Some(()));
-            }
-        }
-        Ok(None)
-    })
-    .await?;
-
-    let deep = || connects(&place).get("deep", &GetParams::default());
-    wait::until("the connect is told", || async {
-        Ok(place
-            .client
-            .request_text(deep()?)
-            .await?
-            .contains(r#""reason":"Malformed""#)
-            .then_some(()))
-    })
-    .await?;
-    place
-        .client
-        .request_text(connects(&place).delete("deep", &DeleteParams::default())?)
+    #[tokio::test]
+    async fn a_too_deeply_nested_connect_and_a_deleted_namespace_block_no_other_object()
+    -> Result<()> {
+        let lost = Place::bare("lost", "restricted").await?;
+        let (name, namespaces) = (
+            lost.namespace.clone(),
+            Api::<Namespace>::all(lost.client.clone()),
+        );
+        let place =
+            Place::with_operator("unreadable", &[&format!("watchNamespaces[1]={name}")]).await?;
+        make(&place).await?;
+        lost.done().await?;
+        wait::until("the namespace gone", || async {
+            Ok(namespaces.get_opt(&name).await?.is_none().then_some(()))
+        })
         .await?;
-    wait::until("the connect gone", || async {
-        match place.client.request_text(deep()?).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Some(())),
-            other => Ok(other.map(|_| None)?),
-        }
-    })
-    .await?;
-    place.done().await
+
+        let operator = place.operator()?;
+        let before: Vec<_> = operator
+            .pods()
+            .await?
+            .iter()
+            .map(ResourceExt::uid)
+            .collect();
+        operator.kill().await?;
+        place.ready_cluster("x").await?;
+        let pods = Api::<Pod>::namespaced(place.client.clone(), &operator.namespace);
+        let now = operator.pods().await?;
+        ensure!(
+            now.iter().all(|pod| !before.contains(&pod.uid())),
+            "it was started anew"
+        );
+        wait::until("the lost namespace is told", || async {
+            for pod in &now {
+                let log = pods.logs(&pod.name_any(), &LogParams::default()).await?;
+                if log.contains(&format!("namespace {name} cannot be read")) {
+                    return Ok(Some(()));
+                }
+            }
+            Ok(None)
+        })
+        .await?;
+
+        let deep = || connects(&place).get("deep", &GetParams::default());
+        wait::until("the connect is told", || async {
+            Ok(place
+                .client
+                .request_text(deep()?)
+                .await?
+                .contains(r#""reason":"Malformed""#)
+                .then_some(()))
+        })
+        .await?;
+        place
+            .client
+            .request_text(connects(&place).delete("deep", &DeleteParams::default())?)
+            .await?;
+        wait::until("the connect gone", || async {
+            match place.client.request_text(deep()?).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => Ok(Some(())),
+                other => Ok(other.map(|_| None)?),
+            }
+        })
+        .await?;
+        place.done().await
+    }
 }

@@ -162,14 +162,6 @@ async fn run(names: &[&'static str], is_proxied: bool) -> Findings {
     findings
 }
 
-#[tokio::test]
-async fn the_checker_finds_faults_on_the_bare_broker() {
-    let findings = run(RUST, false).await;
-    for kind in ["lost", "uncommitted", "stuck"] {
-        assert!(findings.contains_key(kind), "nothing is {kind}");
-    }
-}
-
 mod with_python_client {
     use super::*;
 
@@ -185,5 +177,13 @@ mod long {
     #[tokio::test]
     async fn rust_clients_lose_nothing_and_go_on() {
         assert!(run(RUST, true).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_checker_finds_faults_on_the_bare_broker() {
+        let findings = run(RUST, false).await;
+        for kind in ["lost", "uncommitted", "stuck"] {
+            assert!(findings.contains_key(kind), "nothing is {kind}");
+        }
     }
 }

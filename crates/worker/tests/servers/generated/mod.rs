@@ -31,11 +31,6 @@ const MASKED: usize = 2;
 /// How long a table may differ, because a source notices some DDL only at its next look.
 const PATIENCE: Duration = Duration::from_mins(3);
 
-#[tokio::test]
-async fn postgres() {
-    campaign(Engine::Postgres).await;
-}
-
 async fn campaign(engine: Engine) {
     let given = std::env::var("PROPTEST_RNG_SEED").ok();
     let given = given.map(|seed| seed.parse::<u64>().unwrap());
@@ -388,5 +383,10 @@ mod long {
         async fn mysql() {
             campaign(Engine::Mysql).await;
         }
+    }
+
+    #[tokio::test]
+    async fn postgres() {
+        campaign(Engine::Postgres).await;
     }
 }

@@ -113,52 +113,6 @@ async fn a_view_does_not_open_the_objects_that_are_merged() {
 }
 
 #[tokio::test]
-async fn readers_get_the_whole_table_after_a_kill_at_each_write() {
-    let (mut pipeline, films) = (Pipeline::start("none").await, films());
-    let gate = Gate::before(&mut pipeline.sink).await;
-    let first = [
-        films.insert(1, row(0, "kept")),
-        films.insert(2, row(1, "1")),
-    ];
-    pipeline.store(0, first).await;
-    pipeline.merge().await;
-    let mut readers = pipeline.lake.readers();
-    for (writes, id) in (2..).enumerate() {
-        let [old, new] = [id - 1, id].map(|id: u32| vec!["kept".to_owned(), id.to_string()]);
-        // While no worker runs, so that both are in one batch.
-        pipeline.worker.process.kill();
-        let changes = [
-            films.delete(id * 10, row(id - 1, "")),
-            films.insert(id * 10 + 1, row(id, &new[1])),
-        ];
-        pipeline.publish(0, changes).await;
-        gate.close_at("", writes);
-        pipeline.worker.process.restart();
-        eventually("the write", async || {
-            let is_stored =
-                pipeline.broker.committed("tables", "t", 0).await == Some(2 * u64::from(id));
-            gate.held().is_some() || is_stored && pipeline.lake.is_merged().await
-        })
-        .await;
-        pipeline.worker.process.kill();
-        let Some(write) = gate.held() else {
-            assert!(writes > 10, "only {writes} writes");
-            break;
-        };
-        println!("killed before {write}");
-        for found in [readers.view("films").await, readers.pyarrow("films").await].map(values) {
-            assert!(found == old || found == new, "{found:?}");
-        }
-        gate.open();
-        pipeline.restart().await;
-        pipeline.lake.merged().await;
-        assert_eq!(values(readers.pyarrow("films").await), new);
-        let names = pipeline.lake.minio.names().await;
-        assert_eq!(names.len(), 9, "{names:#?}");
-    }
-}
-
-#[tokio::test]
 async fn merges_continue_after_a_broker_restart_has_failed_a_commit() {
     let mut pipeline = Pipeline::start("none").await;
     let gate = Gate::before(&mut pipeline.sink).await;
@@ -369,5 +323,51 @@ mod long {
             assert_merged(&pipeline, count, value).await;
         }
         assert!(peaks[1] < peaks[0] + 32, "{peaks:?}");
+    }
+
+    #[tokio::test]
+    async fn readers_get_the_whole_table_after_a_kill_at_each_write() {
+        let (mut pipeline, films) = (Pipeline::start("none").await, films());
+        let gate = Gate::before(&mut pipeline.sink).await;
+        let first = [
+            films.insert(1, row(0, "kept")),
+            films.insert(2, row(1, "1")),
+        ];
+        pipeline.store(0, first).await;
+        pipeline.merge().await;
+        let mut readers = pipeline.lake.readers();
+        for (writes, id) in (2..).enumerate() {
+            let [old, new] = [id - 1, id].map(|id: u32| vec!["kept".to_owned(), id.to_string()]);
+            // While no worker runs, so that both are in one batch.
+            pipeline.worker.process.kill();
+            let changes = [
+                films.delete(id * 10, row(id - 1, "")),
+                films.insert(id * 10 + 1, row(id, &new[1])),
+            ];
+            pipeline.publish(0, changes).await;
+            gate.close_at("", writes);
+            pipeline.worker.process.restart();
+            eventually("the write", async || {
+                let is_stored =
+                    pipeline.broker.committed("tables", "t", 0).await == Some(2 * u64::from(id));
+                gate.held().is_some() || is_stored && pipeline.lake.is_merged().await
+            })
+            .await;
+            pipeline.worker.process.kill();
+            let Some(write) = gate.held() else {
+                assert!(writes > 10, "only {writes} writes");
+                break;
+            };
+            println!("killed before {write}");
+            for found in [readers.view("films").await, readers.pyarrow("films").await].map(values) {
+                assert!(found == old || found == new, "{found:?}");
+            }
+            gate.open();
+            pipeline.restart().await;
+            pipeline.lake.merged().await;
+            assert_eq!(values(readers.pyarrow("films").await), new);
+            let names = pipeline.lake.minio.names().await;
+            assert_eq!(names.len(), 9, "{names:#?}");
+        }
     }
 }

@@ -33,23 +33,6 @@ async fn the_source_leaves_an_old_primary_and_notices_what_the_new_one_lacks() {
     }
 }
 
-#[tokio::test]
-async fn a_stream_that_hangs_is_reported_until_it_flows() {
-    let cdc = Cdc::start(TABLE).await;
-    let worker = cdc.worker(&json!(["t"]), &json!({}));
-    cdc.database.published().await;
-    let sender = cdc
-        .database
-        .sql("SELECT active_pid FROM pg_replication_slots");
-    let sender = Pid::from_raw(sender.parse().unwrap()).unwrap();
-    kill_process(sender, Signal::STOP).unwrap();
-    cdc.database.sql("INSERT INTO t VALUES (2)");
-    warns(&worker, "StreamStalled").await;
-    kill_process(sender, Signal::CONT).unwrap();
-    cdc.converges("t").await;
-    worker.reports("in", |it| it["warnings"].is_null()).await;
-}
-
 mod long {
     use super::*;
 
@@ -78,5 +61,22 @@ mod long {
                 .await
                 .contains("`ordering: row`")
         );
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_hangs_is_reported_until_it_flows() {
+        let cdc = Cdc::start(TABLE).await;
+        let worker = cdc.worker(&json!(["t"]), &json!({}));
+        cdc.database.published().await;
+        let sender = cdc
+            .database
+            .sql("SELECT active_pid FROM pg_replication_slots");
+        let sender = Pid::from_raw(sender.parse().unwrap()).unwrap();
+        kill_process(sender, Signal::STOP).unwrap();
+        cdc.database.sql("INSERT INTO t VALUES (2)");
+        warns(&worker, "StreamStalled").await;
+        kill_process(sender, Signal::CONT).unwrap();
+        cdc.converges("t").await;
+        worker.reports("in", |it| it["warnings"].is_null()).await;
     }
 }

@@ -111,12 +111,16 @@ async fn stalled_writers_take_little_of_the_brokers_memory() {
     .await;
 }
 
-#[tokio::test]
-async fn stalled_readers_take_little_of_the_brokers_memory() {
-    compare("the broker grew", &[], async |site| {
-        site.request(&publish("orders", 0, vec![1; 8_000_000]))
-            .await?;
-        stall(site, &consume("orders", 0, 0)).await
-    })
-    .await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn stalled_readers_take_little_of_the_brokers_memory() {
+        compare("the broker grew", &[], async |site| {
+            site.request(&publish("orders", 0, vec![1; 8_000_000]))
+                .await?;
+            stall(site, &consume("orders", 0, 0)).await
+        })
+        .await;
+    }
 }

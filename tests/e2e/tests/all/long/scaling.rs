@@ -67,6 +67,52 @@ async fn held_now(place: &Place) -> Result<BTreeMap<String, u32>> {
     Ok(held)
 }
 
+#[tokio::test]
+async fn scaling_from_three_to_five_and_back_succeeds_under_load() -> Result<()> {
+    let place = Place::new("scaled").await?;
+    let load = Load::on_three(&place, 5, PARTITIONS, json!({ "rebalance": true })).await?;
+    let before = place.pods("x").await?;
+    let began = Instant::now();
+    scale(&place, 5).await?;
+    wait::closely("Scaling", || async {
+        Ok((place.status("x").await?.phase == Some(Phase::Scaling)).then_some(()))
+    })
+    .await?;
+    serving(&place, 5).await?;
+    let (out, even) = (began.elapsed(), held(&place).await?);
+    println!(
+        "3 to 5: {:.2} s; replicas in sync: {even:?}",
+        out.as_secs_f64()
+    );
+    ensure!(
+        even.len() == 5 && even.values().all(|held| (3..=4).contains(held)),
+        "{even:?}"
+    );
+    let began = Instant::now();
+    scale(&place, 3).await?;
+    serving(&place, 3).await?;
+    println!(
+        "5 to 3: {:.2} s; replicas in sync: {:?}",
+        began.elapsed().as_secs_f64(),
+        held(&place).await?
+    );
+    ensure!(
+        place.pods("x").await? == before,
+        "those that stayed were not touched"
+    );
+    // A deleted claim stays until Kubernetes has removed its finalizer, which Ready does not wait for.
+    wait::until("the claims of the removed brokers deleted", || async {
+        let claims = place
+            .api::<PersistentVolumeClaim>()
+            .list(&ListParams::default())
+            .await?;
+        Ok((claims.items.len() == 3).then_some(()))
+    })
+    .await?;
+    load.finish("three became five and three again").await?;
+    place.done().await
+}
+
 /// The `HorizontalPodAutoscaler` enforces its bounds via the `scale` subresource, even without metrics.
 #[tokio::test]
 async fn an_autoscaler_scales_the_cluster() -> Result<()> {
@@ -92,54 +138,4 @@ async fn an_autoscaler_scales_the_cluster() -> Result<()> {
     serving(&place, 3).await?;
     load.finish("scaled by an autoscaler").await?;
     place.done().await
-}
-
-mod long {
-    use super::*;
-
-    #[tokio::test]
-    async fn scaling_from_three_to_five_and_back_succeeds_under_load() -> Result<()> {
-        let place = Place::new("scaled").await?;
-        let load = Load::on_three(&place, 5, PARTITIONS, json!({ "rebalance": true })).await?;
-        let before = place.pods("x").await?;
-        let began = Instant::now();
-        scale(&place, 5).await?;
-        wait::closely("Scaling", || async {
-            Ok((place.status("x").await?.phase == Some(Phase::Scaling)).then_some(()))
-        })
-        .await?;
-        serving(&place, 5).await?;
-        let (out, even) = (began.elapsed(), held(&place).await?);
-        println!(
-            "3 to 5: {:.2} s; replicas in sync: {even:?}",
-            out.as_secs_f64()
-        );
-        ensure!(
-            even.len() == 5 && even.values().all(|held| (3..=4).contains(held)),
-            "{even:?}"
-        );
-        let began = Instant::now();
-        scale(&place, 3).await?;
-        serving(&place, 3).await?;
-        println!(
-            "5 to 3: {:.2} s; replicas in sync: {:?}",
-            began.elapsed().as_secs_f64(),
-            held(&place).await?
-        );
-        ensure!(
-            place.pods("x").await? == before,
-            "those that stayed were not touched"
-        );
-        // A deleted claim stays until Kubernetes has removed its finalizer, which Ready does not wait for.
-        wait::until("the claims of the removed brokers deleted", || async {
-            let claims = place
-                .api::<PersistentVolumeClaim>()
-                .list(&ListParams::default())
-                .await?;
-            Ok((claims.items.len() == 3).then_some(()))
-        })
-        .await?;
-        load.finish("three became five and three again").await?;
-        place.done().await
-    }
 }

@@ -32,7 +32,9 @@ pub(super) fn run() -> Result<()> {
         "starting etcd, the API server, the controller manager and the operator",
         || Servers::start(CLUSTER.state(), || CLUSTER.kubectl()),
     )?;
-    let shown = show(began);
+    // The state is deleted after a failure, so show the status first.
+    let shown =
+        show(began).inspect_err(|_| drop(CLUSTER.kubectl().args(["describe", "rivven"]).show()));
     servers.ensure_running().and(shown)?;
     println!(
         "\nKubernetes stays up. Its node runs single brokers, but no connectors or backups.\n\n  {}\n  kubectl apply -f {SAMPLE}\n  kubectl get rivvenclusters -w\n\nTo remove it:\n\n  cargo xtask down\n",

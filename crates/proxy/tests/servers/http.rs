@@ -6,7 +6,6 @@ use std::net::IpAddr;
 
 use rivven_test_support::wait::eventually;
 use rivven_test_support::wire::publish;
-use tokio::io::AsyncBufReadExt;
 
 use crate::support::client::{Client, tcp};
 use crate::support::pod::{Pod, TOKEN};

@@ -73,12 +73,13 @@ impl Task {
         }
     }
 
-    /// The available memory, and the free disk space with empty caches, in GiB.
+    /// The available memory, and the free disk space with empty caches, in GiB. On two cores, a run of
+    /// `.ci/run` took 2.4 GiB of the available memory at its peak.
     const fn memory_and_disk(self) -> (u64, u64) {
         match self {
             Self::DemoWithoutRoot => (3, 6),
-            Self::Demo => (5, 12),
-            Self::Test => (8, 25),
+            Self::Demo => (3, 12),
+            Self::Test => (4, 25),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::chown;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -151,7 +151,9 @@ async fn it_runs_without_root_on_loopback_and_keeps_records_after_a_kill() {
 #[tokio::test]
 async fn ctrl_c_leaves_nothing() {
     let home = Home::new();
-    let mut demo = home.shell("exec ./xtask-preflight demo --pods processes");
+    // A test that was started in the background would pass on that the signal is ignored.
+    let mut demo =
+        home.shell("exec env --default-signal=INT ./xtask-preflight demo --pods processes");
     let mut demo = demo
         .process_group(0)
         .stdout(Stdio::piped())
@@ -162,6 +164,6 @@ async fn ctrl_c_leaves_nothing() {
     assert!(!home.is_clean());
     // A terminal sends the signal to the whole process group.
     output(&mut home.shell(&format!("kill -INT -{}", demo.id())));
-    assert!(!demo.wait().unwrap().success());
+    assert_eq!(demo.wait().unwrap().signal(), Some(2));
     eventually("the removal", async || home.is_clean()).await;
 }

@@ -55,117 +55,6 @@ async fn repair(worker: &Worker, text: &str, table: &str) {
     until("an equal table", is_equal).await;
 }
 
-#[tokio::test]
-async fn postgres_tables_are_compared_with_their_topic() {
-    let broker = Broker::start().await;
-    let database = Postgres::start(
-        "CREATE TABLE orders (id int PRIMARY KEY, total int, notes text, old text, email text, card text);
-        ALTER TABLE orders ALTER notes SET STORAGE EXTERNAL;
-        INSERT INTO orders SELECT id, id, repeat('n', 3000 * (id < 9)::int), 'o', 'secret', 'secret'
-            FROM generate_series(1, 300) id;
-        CREATE TABLE visits (page text);
-        INSERT INTO visits VALUES ('a'), ('a'), ('a'), (NULL);
-        CREATE TABLE people (email text PRIMARY KEY, town text);
-        CREATE TABLE guests (LIKE people INCLUDING ALL);
-        ALTER TABLE visits REPLICA IDENTITY FULL;
-        ALTER TABLE people REPLICA IDENTITY FULL;
-        INSERT INTO people VALUES ('secret1', 'Oslo'), ('secret2', 'Oslo');
-        INSERT INTO guests TABLE people",
-    )
-    .await;
-    let masked = |table| json!({ "table": table, "column_masks": { "email": "*" } });
-    let mut orders = masked("orders");
-    orders["exclude_columns"] = json!(["card"]);
-    let mut source = database.source(&json!([
-        orders,
-        "visits",
-        masked("people"),
-        masked("guests")
-    ]));
-    source["topic_config"] = json!({ "partitions": 2 });
-    let mut worker = Worker::source(&broker, &source);
-    expect(&worker, &[], 0, &["public.guests: equal (2 rows)"]).await;
-
-    database.sql(
-        "UPDATE orders SET total = 0 WHERE id < 5; DELETE FROM orders WHERE id IN (2, 3);
-        INSERT INTO orders (id) VALUES (2); ALTER TABLE orders DROP old, ADD new text;
-        UPDATE orders SET new = 'n' WHERE id = 1;
-        TRUNCATE visits; INSERT INTO visits VALUES ('a'), ('a'), ('b'), (NULL);
-        DELETE FROM visits WHERE ctid = '(0,1)'; UPDATE people SET town = 'Rome' WHERE email = 'secret1'",
-    );
-    expect(&worker, &[], 0, &["orders: equal (299 rows)"]).await;
-    // Repeats, in another order and partition, and a record of somebody else.
-    let mut repeats = broker.records(TOPIC).await;
-    repeats.retain(|record| record.key.is_none() || record.offset % 8 == 0);
-    let repeat = |MessageData { key, value, .. }| BatchRecord { key, value };
-    let request = Request::PublishBatch {
-        topic: TOPIC.into(),
-        partition: Some(1),
-        records: repeats.into_iter().rev().map(repeat).collect(),
-        leader_epoch: None,
-    };
-    broker.request(request).await;
-    broker
-        .publish(TOPIC, 1, [r#"{"event_type": "record"}"#])
-        .await;
-    expect(&worker, &[], 0, &["visits: equal (3 rows)"]).await;
-
-    let update = |after| json!({ "before": null, "after": after });
-    let mut changes = vec![
-        ("insert", "public.orders", json!({ "id": "999\u{1b}" })),
-        (
-            "update",
-            "public.orders",
-            update(json!({ "id": "4", "notes": "x" })),
-        ),
-        ("insert", "public.visits", json!({ "page": "a" })),
-        (
-            "update",
-            "public.visits",
-            json!({ "before": { "page": "z" }, "after": { "page": "z" } }),
-        ),
-        (
-            "delete",
-            "public.people",
-            json!({ "email": "*", "town": "Oslo" }),
-        ),
-    ];
-    let delete = |id: u32| ("delete", "public.orders", json!({ "id": id.to_string() }));
-    changes.extend((100..112).map(delete));
-    forge(&broker, &changes).await;
-    let parts = [
-        "public.guests: equal",
-        "public.orders: differs (299 rows in the table; 12 missing, 1 extra, 1 different)",
-        r#"extra: id="999\u001b""#,
-        r#"different: id="4""#,
-        "public.visits: differs (3 rows in the table; 0 missing, 2 extra, 0 different)\n  extra: page=\"a\"",
-        "missing: town=\"Oslo\"\n",
-    ];
-    let text = expect(&worker, &[], 1, &parts).await;
-    assert_eq!(text.matches("missing: id=\"1").count(), 10, "{text}");
-    let text = expect(&worker, &["--memory-kib", "32"], 1, &parts).await;
-    assert!(text.contains("another pass"), "{text}");
-    expect(&worker, &["guests"], 0, &[]).await;
-    expect(&worker, &["gests"], 2, &["captures no table gests"]).await;
-    repair(&worker, &text, "public.orders").await;
-
-    database.sql("DELETE FROM guests WHERE email = 'secret1'");
-    expect(&worker, &["guests"], 2, &["set REPLICA IDENTITY FULL"]).await;
-
-    writes_in_flight_are_no_difference(&database, &worker).await;
-    a_source_that_is_behind_is_reported(&database, &worker).await;
-    expired_records_are_reported(&broker, &worker).await;
-    worker.process.kill();
-    let arguments = ["--timeout-secs", "0"];
-    expect(
-        &worker,
-        &arguments,
-        2,
-        &["run verify where that worker runs"],
-    )
-    .await;
-}
-
 async fn writes_in_flight_are_no_difference(database: &Postgres, worker: &Worker) {
     // The source publishes a commit that no query sees until a standby has it.
     database.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'");
@@ -360,5 +249,116 @@ mod long {
                 assert!(log.contains("700000 missing, 0 extra"), "{log}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn postgres_tables_are_compared_with_their_topic() {
+        let broker = Broker::start().await;
+        let database = Postgres::start(
+        "CREATE TABLE orders (id int PRIMARY KEY, total int, notes text, old text, email text, card text);
+        ALTER TABLE orders ALTER notes SET STORAGE EXTERNAL;
+        INSERT INTO orders SELECT id, id, repeat('n', 3000 * (id < 9)::int), 'o', 'secret', 'secret'
+            FROM generate_series(1, 300) id;
+        CREATE TABLE visits (page text);
+        INSERT INTO visits VALUES ('a'), ('a'), ('a'), (NULL);
+        CREATE TABLE people (email text PRIMARY KEY, town text);
+        CREATE TABLE guests (LIKE people INCLUDING ALL);
+        ALTER TABLE visits REPLICA IDENTITY FULL;
+        ALTER TABLE people REPLICA IDENTITY FULL;
+        INSERT INTO people VALUES ('secret1', 'Oslo'), ('secret2', 'Oslo');
+        INSERT INTO guests TABLE people",
+    )
+    .await;
+        let masked = |table| json!({ "table": table, "column_masks": { "email": "*" } });
+        let mut orders = masked("orders");
+        orders["exclude_columns"] = json!(["card"]);
+        let mut source = database.source(&json!([
+            orders,
+            "visits",
+            masked("people"),
+            masked("guests")
+        ]));
+        source["topic_config"] = json!({ "partitions": 2 });
+        let mut worker = Worker::source(&broker, &source);
+        expect(&worker, &[], 0, &["public.guests: equal (2 rows)"]).await;
+
+        database.sql(
+        "UPDATE orders SET total = 0 WHERE id < 5; DELETE FROM orders WHERE id IN (2, 3);
+        INSERT INTO orders (id) VALUES (2); ALTER TABLE orders DROP old, ADD new text;
+        UPDATE orders SET new = 'n' WHERE id = 1;
+        TRUNCATE visits; INSERT INTO visits VALUES ('a'), ('a'), ('b'), (NULL);
+        DELETE FROM visits WHERE ctid = '(0,1)'; UPDATE people SET town = 'Rome' WHERE email = 'secret1'",
+    );
+        expect(&worker, &[], 0, &["orders: equal (299 rows)"]).await;
+        // Repeats, in another order and partition, and a record of somebody else.
+        let mut repeats = broker.records(TOPIC).await;
+        repeats.retain(|record| record.key.is_none() || record.offset % 8 == 0);
+        let repeat = |MessageData { key, value, .. }| BatchRecord { key, value };
+        let request = Request::PublishBatch {
+            topic: TOPIC.into(),
+            partition: Some(1),
+            records: repeats.into_iter().rev().map(repeat).collect(),
+            leader_epoch: None,
+        };
+        broker.request(request).await;
+        broker
+            .publish(TOPIC, 1, [r#"{"event_type": "record"}"#])
+            .await;
+        expect(&worker, &[], 0, &["visits: equal (3 rows)"]).await;
+
+        let update = |after| json!({ "before": null, "after": after });
+        let mut changes = vec![
+            ("insert", "public.orders", json!({ "id": "999\u{1b}" })),
+            (
+                "update",
+                "public.orders",
+                update(json!({ "id": "4", "notes": "x" })),
+            ),
+            ("insert", "public.visits", json!({ "page": "a" })),
+            (
+                "update",
+                "public.visits",
+                json!({ "before": { "page": "z" }, "after": { "page": "z" } }),
+            ),
+            (
+                "delete",
+                "public.people",
+                json!({ "email": "*", "town": "Oslo" }),
+            ),
+        ];
+        let delete = |id: u32| ("delete", "public.orders", json!({ "id": id.to_string() }));
+        changes.extend((100..112).map(delete));
+        forge(&broker, &changes).await;
+        let parts = [
+            "public.guests: equal",
+            "public.orders: differs (299 rows in the table; 12 missing, 1 extra, 1 different)",
+            r#"extra: id="999\u001b""#,
+            r#"different: id="4""#,
+            "public.visits: differs (3 rows in the table; 0 missing, 2 extra, 0 different)\n  extra: page=\"a\"",
+            "missing: town=\"Oslo\"\n",
+        ];
+        let text = expect(&worker, &[], 1, &parts).await;
+        assert_eq!(text.matches("missing: id=\"1").count(), 10, "{text}");
+        let text = expect(&worker, &["--memory-kib", "32"], 1, &parts).await;
+        assert!(text.contains("another pass"), "{text}");
+        expect(&worker, &["guests"], 0, &[]).await;
+        expect(&worker, &["gests"], 2, &["captures no table gests"]).await;
+        repair(&worker, &text, "public.orders").await;
+
+        database.sql("DELETE FROM guests WHERE email = 'secret1'");
+        expect(&worker, &["guests"], 2, &["set REPLICA IDENTITY FULL"]).await;
+
+        writes_in_flight_are_no_difference(&database, &worker).await;
+        a_source_that_is_behind_is_reported(&database, &worker).await;
+        expired_records_are_reported(&broker, &worker).await;
+        worker.process.kill();
+        let arguments = ["--timeout-secs", "0"];
+        expect(
+            &worker,
+            &arguments,
+            2,
+            &["run verify where that worker runs"],
+        )
+        .await;
     }
 }

@@ -262,28 +262,6 @@ async fn assert_merged(pipeline: &Pipeline, count: u32, value: &str) {
         .await;
 }
 
-#[tokio::test]
-async fn a_table_that_is_larger_than_memory_is_merged_despite_kills() {
-    let (count, value) = (2200, "repeat(md5(n::VARCHAR), 320)");
-    let mut pipeline = large_table(count, 220, value).await;
-    pipeline.sink["config"]["compression"] = json!("none");
-    let gate = Gate::before(&mut pipeline.sink).await;
-    for (write, after) in [("/work/", 3), ("partNumber=2", 0)] {
-        gate.close_at(write, after);
-        pipeline.worker = Worker::sink(&pipeline.broker, &pipeline.sink);
-        until(write, async || gate.held()).await;
-        pipeline.worker.process.kill();
-        gate.open();
-    }
-    pipeline.merge().await;
-    assert_merged(&pipeline, count, value).await;
-    let names = pipeline.lake.minio.names().await;
-    assert!(
-        !names.iter().any(|name| name.contains("/work/")),
-        "{names:#?}"
-    );
-}
-
 mod long {
     use super::*;
 
@@ -369,5 +347,27 @@ mod long {
             let names = pipeline.lake.minio.names().await;
             assert_eq!(names.len(), 9, "{names:#?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_table_that_is_larger_than_memory_is_merged_despite_kills() {
+        let (count, value) = (2200, "repeat(md5(n::VARCHAR), 320)");
+        let mut pipeline = large_table(count, 220, value).await;
+        pipeline.sink["config"]["compression"] = json!("none");
+        let gate = Gate::before(&mut pipeline.sink).await;
+        for (write, after) in [("/work/", 3), ("partNumber=2", 0)] {
+            gate.close_at(write, after);
+            pipeline.worker = Worker::sink(&pipeline.broker, &pipeline.sink);
+            until(write, async || gate.held()).await;
+            pipeline.worker.process.kill();
+            gate.open();
+        }
+        pipeline.merge().await;
+        assert_merged(&pipeline, count, value).await;
+        let names = pipeline.lake.minio.names().await;
+        assert!(
+            !names.iter().any(|name| name.contains("/work/")),
+            "{names:#?}"
+        );
     }
 }

@@ -16,18 +16,6 @@ use crate::support::mysql::{Flavor, Mysql};
 use crate::support::process::until;
 use crate::support::worker::Worker;
 
-#[tokio::test]
-async fn copies_match_their_tables_on_mariadb() {
-    let (broker, server) = (
-        Broker::start().await,
-        Mysql::start(Flavor::Mariadb, &[]).await,
-    );
-    cases!(&broker, &server; invisible_commit, resumes, masked_key, initial_only, busy_table_without_key, changes_during_a_chunk, ddl_during_the_start);
-    if is_long() {
-        cases!(&broker, &server; kinds_of_keys, locks, writers_and_kills, ddl_goes_first);
-    }
-}
-
 /// Without a replica, a semi-synchronous MySQL logs a transaction and then waits before its commit.
 const DELAY_COMMITS: &str = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
     SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON";
@@ -553,6 +541,18 @@ mod long {
             let ((), worker) = tokio::join!(case.sql("CREATE TABLE u SELECT * FROM t"), start);
             case.assert_equal(&worker, "u").await;
             assert_eq!(case.idle(&worker).await["warnings"], Value::Null);
+        }
+    }
+
+    #[tokio::test]
+    async fn copies_match_their_tables_on_mariadb() {
+        let (broker, server) = (
+            Broker::start().await,
+            Mysql::start(Flavor::Mariadb, &[]).await,
+        );
+        cases!(&broker, &server; invisible_commit, resumes, masked_key, initial_only, busy_table_without_key, changes_during_a_chunk, ddl_during_the_start);
+        if is_long() {
+            cases!(&broker, &server; kinds_of_keys, locks, writers_and_kills, ddl_goes_first);
         }
     }
 }

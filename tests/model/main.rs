@@ -46,6 +46,7 @@ mod phases;
 mod pipelines;
 mod protection;
 mod rebuild;
+mod rendered;
 mod requests;
 mod restore;
 mod retention;

@@ -1,9 +1,11 @@
 //! Keeps the write-ahead log of a broker empty, from a sidecar in its pod, and repairs its volume
-//! before it starts.
+//! before it starts. It also launches the broker.
 
 mod check;
+mod launcher;
 mod log;
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -42,21 +44,54 @@ enum Command {
         /// Also writes the last line of the output, a summary in JSON, to this file.
         #[arg(long, value_name = "FILE")]
         result: Option<PathBuf>,
+        /// Closes the topics that exceed the broker's limit of open files, until a later check finds
+        /// room for them. The broker must get the same limits as this process.
+        // The operator sets the variables, because an older image would refuse the flags.
+        #[arg(long, env = "RIVVEN_COUNT_FILES")]
+        count_files: bool,
+        /// Copies this program to this file, from where it will launch the broker.
+        #[arg(long, value_name = "FILE", env = "RIVVEN_LAUNCHER")]
+        launcher: Option<PathBuf>,
+    },
+    /// Raises the soft limit of open files to the hard one, and replaces itself with a program.
+    Launch {
+        /// The program.
+        program: PathBuf,
+        /// Its arguments.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
     },
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let Arguments { dir, command } = Arguments::parse();
-    if let Some(Command::Check { data_dir, result }) = command {
-        let summary = check::run(&data_dir);
-        println!("{summary}");
-        if let Some(path) = result
-            && let Err(error) = fs::write(&path, summary)
-        {
-            eprintln!("error: cannot write {}: {error}", path.display());
+    match command {
+        Some(Command::Launch { program, arguments }) => {
+            return launcher::launch(&program, &arguments);
         }
-        return ExitCode::SUCCESS;
+        Some(Command::Check {
+            data_dir,
+            result,
+            count_files,
+            launcher,
+        }) => {
+            if let Some(path) = &launcher
+                && let Err(error) = launcher::install(path)
+            {
+                eprintln!("error: cannot write {}: {error}", path.display());
+            }
+            let file_limit = count_files.then(|| launcher::file_limit(launcher.is_some()));
+            let summary = check::run(&data_dir, file_limit);
+            println!("{summary}");
+            if let Some(path) = result
+                && let Err(error) = fs::write(&path, summary)
+            {
+                eprintln!("error: cannot write {}: {error}", path.display());
+            }
+            return ExitCode::SUCCESS;
+        }
+        None => {}
     }
     let dir = dir.unwrap_or_default();
     match run(&dir).await {

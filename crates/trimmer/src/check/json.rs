@@ -15,9 +15,10 @@ use super::removed::{Removed, remark};
 use super::report::Report;
 use super::write;
 
+pub(super) const TOPICS: &str = "topic_metadata.json";
 /// Each file, and the effect of its loss.
 pub(super) const FILES: [(&str, &str); 2] = [
-    ("topic_metadata.json", "deleted topics come back"),
+    (TOPICS, "deleted topics come back"),
     (
         "offsets/offsets.json",
         "consumer groups have lost their offsets",

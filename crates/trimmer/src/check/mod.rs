@@ -5,6 +5,7 @@
 
 mod index;
 mod json;
+mod open_files;
 mod partition;
 mod reader;
 mod records;
@@ -25,14 +26,16 @@ use self::removed::Removed;
 use self::report::Report;
 use crate::log;
 
-/// Returns the summary, as one line of JSON.
-pub(crate) fn run(data: &Path) -> String {
+/// Returns the summary, as one line of JSON. `file_limit` is how many files the broker may open.
+pub(crate) fn run(data: &Path, file_limit: Option<u64>) -> String {
     let mut report = Report::default();
-    report.about(&data.to_string_lossy(), |report| check(data, report));
+    report.about(&data.to_string_lossy(), |report| {
+        check(data, file_limit, report)
+    });
     report.summary(&data.join(removed::FOLDER))
 }
 
-fn check(data: &Path, report: &mut Report) -> Result<()> {
+fn check(data: &Path, file_limit: Option<u64>, report: &mut Report) -> Result<()> {
     let wal = data.join("wal");
     let lock = File::open(&wal);
     if let Ok(lock) = &lock {
@@ -44,7 +47,8 @@ fn check(data: &Path, report: &mut Report) -> Result<()> {
         report.about("wal", |_| log::clear(&wal));
     }
     let removed = Removed::new(data);
-    let mut partitions = partitions(data, report)?;
+    let topics = topics(data)?;
+    let mut partitions = partitions(&topics, report);
     // Only those that were written last can have had many unsynced records.
     partitions.sort_by_cached_key(|partition| Reverse(partition.modified()));
     let mut budget = Budget::default();
@@ -58,19 +62,28 @@ fn check(data: &Path, report: &mut Report) -> Result<()> {
             json::check(&data.join(file), effect, &removed, report)
         });
     }
+    // After the repair of the broker's list.
+    for (topic, folder) in &topics {
+        report.about(topic, |_| open_files::reopen(data, folder));
+    }
+    report.files = file_limit.map(|limit| open_files::fit(data, &topics, limit, report));
     log::prepare_start(&wal, log::available(data)?);
     Ok(())
 }
 
 /// Includes those of deleted topics, because a new topic of the same name continues their files.
-fn partitions(data: &Path, report: &mut Report) -> Result<Vec<Partition>> {
+fn topics(data: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let mut topics = folders(data)?;
+    topics.retain(|(name, _)| !name.starts_with('.') && name != "lost+found");
+    topics.sort();
+    Ok(topics)
+}
+
+fn partitions(topics: &[(String, PathBuf)], report: &mut Report) -> Vec<Partition> {
     let mut partitions = Vec::new();
-    for (topic, path) in folders(data)? {
-        if topic.starts_with('.') || topic == "lost+found" {
-            continue;
-        }
-        report.about(&topic, |report| {
-            for (folder, path) in folders(&path)? {
+    for (topic, path) in topics {
+        report.about(topic, |report| {
+            for (folder, path) in folders(path)? {
                 if let Some(number) = folder.strip_prefix("partition-") {
                     let name = format!("{topic}/{number}");
                     report.about(&name, |_| {
@@ -82,7 +95,7 @@ fn partitions(data: &Path, report: &mut Report) -> Result<Vec<Partition>> {
             Ok(())
         });
     }
-    Ok(partitions)
+    partitions
 }
 
 fn folders(parent: &Path) -> Result<Vec<(String, PathBuf)>> {

@@ -169,11 +169,13 @@ fn check_segment(
 }
 
 /// Returns the sorted numbers in the names of the files with this extension.
-fn bases(folder: &Path, extension: &str) -> Result<Vec<u64>> {
+pub(super) fn bases(folder: &Path, extension: &str) -> Result<Vec<u64>> {
     let mut bases = Vec::new();
     for entry in fs::read_dir(folder)? {
-        if let Some((stem, found)) = entry?.file_name().to_string_lossy().split_once('.')
+        let entry = entry?;
+        if let Some((stem, found)) = entry.file_name().to_string_lossy().split_once('.')
             && found == extension
+            && !entry.file_type()?.is_dir()
         {
             bases.extend(stem.parse::<u64>());
         }

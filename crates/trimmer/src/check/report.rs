@@ -5,14 +5,39 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
-use serde_json::{Map, Value};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
-/// With three lists of this many bytes and their advice, the summary stays below 2 KiB.
+/// With three lists of this many bytes and their advice, the summary stays below 2 KiB. With that of
+/// [`Files`] it stays below 3 KiB, which is what the kubelet keeps for each of four containers.
 const LIST_BYTES: usize = 440;
 const PATH_BYTES: usize = 100;
 
+/// The files that the broker needs, and those that it may open.
+#[derive(Default, Serialize)]
+pub(super) struct Files {
+    pub limit: u64,
+    pub segments: u64,
+    /// The topics that do not fit, as far as the summary has room for their names.
+    pub closed: Vec<String>,
+    /// The number of further ones.
+    pub more: u64,
+}
+
+impl Files {
+    pub fn add_closed(&mut self, topic: &str) {
+        let bytes: usize = self.closed.iter().map(|it| it.len() + 3).sum();
+        if bytes + topic.len() > LIST_BYTES {
+            self.more += 1;
+        } else {
+            self.closed.push(topic.to_owned());
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Report {
+    pub files: Option<Files>,
     subject: String,
     /// By kind and subject. Sorted, so that the same findings give the same text.
     findings: BTreeMap<&'static str, BTreeMap<String, Vec<String>>>,
@@ -67,6 +92,7 @@ impl Report {
             let list = list(self.findings.get(kind)?);
             Some((kind.to_owned(), format!("{list}. {advice}").into()))
         });
+        let fields = fields.chain(self.files.iter().map(|it| ("files".to_owned(), json!(it))));
         Value::Object(fields.collect::<Map<_, _>>()).to_string()
     }
 }

@@ -7,6 +7,7 @@
 
 mod full_volume;
 mod healthy;
+mod open_files;
 mod power_cuts;
 mod repairs;
 mod support;

@@ -49,7 +49,7 @@ pub fn repair(data: &Path) -> String {
 
 pub struct Pod {
     data: PathBuf,
-    addresses: Addresses,
+    pub addresses: Addresses,
     pub segment_bytes: u64,
 }
 

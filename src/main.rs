@@ -22,6 +22,7 @@ use rivven_operator::process::metrics::{CallOutcome, Metrics};
 use rivven_operator::process::shutdown::{self, DRAIN, GRACE, Stop};
 use rivven_operator::process::untouched::untouched;
 use rivven_operator::process::{client, logging, panics, probe, server};
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tracing::{error, info};
 
 /// The caches churn through small allocations. With libc's allocator, 50% more stays resident.
@@ -47,7 +48,10 @@ fn main() -> ExitCode {
         (Ok(_), Some(Command::Crd)) => print_crds(),
         (Ok(runtime), Some(Command::Probe(args))) => runtime.block_on(run_probe(args)),
         (Ok(runtime), Some(Command::Exchange(args))) => runtime.block_on(exchange(args)),
-        (Ok(runtime), None) => runtime.block_on(run(cli.run)),
+        (Ok(runtime), None) => {
+            raise_file_limit();
+            runtime.block_on(run(cli.run))
+        }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -55,6 +59,15 @@ fn main() -> ExitCode {
             eprintln!("rivven-operator: {error}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// The operator keeps connections to every broker, and some container runtimes allow 1,024 files.
+fn raise_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        eprintln!("rivven-operator: cannot raise the limit of open files: {error}");
     }
 }
 

@@ -164,6 +164,8 @@ pub(crate) struct SinkRisks {
 /// The last report of a continuous backup. Each value has the time at which it was stored.
 pub(crate) struct FollowerProgress {
     pub behind: (Instant, Duration),
+    /// The time since which the status says that records may be unsaved.
+    pub behind_since: Option<DateTime<Utc>>,
     /// The value of `status.recoverableUntil`.
     pub published: Option<(Instant, DateTime<Utc>)>,
 }

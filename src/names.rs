@@ -207,8 +207,12 @@ pub(crate) const WITHOUT: &str = " without ";
 pub(crate) const REBUILD: &str = "rivven.io/rebuild";
 /// Annotation of a cluster: the stage of its rebuild, as JSON.
 pub(crate) const REBUILD_STATE: &str = "rivven.io/rebuild-state";
-/// Annotation of a cluster: what its rebuilds could not restore, one line each.
+/// Annotation of a cluster: what its rebuilds could not restore and what its proxy found lost, one line each.
 pub(crate) const RECORDS_LOST: &str = "rivven.io/records-lost";
+/// Annotation of a cluster: the hashes of the proxy's losses that were added to [`RECORDS_LOST`].
+pub(crate) const LOSSES_SEEN: &str = "rivven.io/losses-seen";
+/// Annotation of a claim: its volume may have aborted records, which only the proxy hides.
+pub(crate) const ABORTED_RECORDS: &str = "rivven.io/aborted-records";
 /// Annotation of a connect: the records that retention deleted before its sinks delivered them.
 pub(crate) const UNDELIVERED: &str = "rivven.io/undelivered";
 /// Label: the restore an object belongs to.

@@ -269,8 +269,8 @@ spec:
             description: The condition RecordsLost names what may be missing. No record expires
               until you acknowledge it.
             runbook_url: docs/on-call.md#records-are-lost
-            summary: The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt
-              from its backup
+            summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its
+              backup, or has unreadable records
           expr: max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) ==
             1
           for: 0m
@@ -450,6 +450,18 @@ spec:
             summary: The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without
               a protection
           expr: max by (namespace, name) (rivven_operator_condition{reason=~"VolumeUnchecked|ClientsUnprotected"})
+            == 1
+          for: 15m
+          labels:
+            severity: warning
+        - alert: RivvenBrokerNearLimit
+          annotations:
+            description: The condition FilesAvailable or TransactionsAvailable says what to
+              do.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: 'The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} nears
+              or exceeds a limit: {{ $labels.reason }}'
+          expr: max by (namespace, name, reason) (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"})
             == 1
           for: 15m
           labels:

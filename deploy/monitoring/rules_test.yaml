@@ -444,7 +444,7 @@ tests:
               namespace: 'a'
               severity: 'warning'
             exp_annotations:
-              summary: 'The volume of cluster a/x was rebuilt from its backup'
+              summary: 'Cluster a/x was rebuilt from its backup, or has unreadable records'
               description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
               runbook_url: 'docs/on-call.md#records-are-lost'
   - name: RivvenRecordsLost is silent
@@ -834,6 +834,32 @@ tests:
         values: 1+0x150
     alert_rule_test:
       - alertname: RivvenBrokerUnprotected
+        eval_time: 2h
+  - name: RivvenBrokerNearLimit fires
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="FilesAvailable",status="False",reason="FileLimitLow"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenBrokerNearLimit
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels:
+              name: 'x'
+              namespace: 'a'
+              reason: 'FileLimitLow'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The broker of cluster a/x nears or exceeds a limit: FileLimitLow'
+              description: 'The condition FilesAvailable or TransactionsAvailable says what to do.'
+              runbook_url: 'docs/on-call.md#something-is-not-ready'
+  - name: RivvenBrokerNearLimit is silent
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"}'
+        values: 1+0x150
+    alert_rule_test:
+      - alertname: RivvenBrokerNearLimit
         eval_time: 2h
   - name: RivvenRestartAdvised fires
     interval: 1m

@@ -6,9 +6,10 @@ use crate::phase::{IllegalTransition, Kind, Phase};
 use crate::reason::{Cause, Reason};
 
 macro_rules! condition_types {
-    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// The types of condition the operator writes. A closed set.
+    ($(#![$attribute:meta])? $($(#[doc = $doc:literal])+ $name:ident,)+) => {
+        /// The types of condition the operator writes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        $(#[$attribute])?
         pub enum ConditionType { $($(#[doc = $doc])+ $name,)+ }
 
         impl ConditionType {
@@ -27,6 +28,7 @@ macro_rules! condition_types {
         }
     };
 }
+pub(crate) use condition_types;
 
 condition_types! {
     /// The observed state matches the spec.
@@ -85,7 +87,8 @@ condition_types! {
     RebuildComplete,
     /// The restored backup lacked no record or topic. Absent if it lacked none.
     RestoreComplete,
-    /// A rebuild could not restore the newest records. Absent once you have acknowledged it.
+    /// A rebuild could not restore the newest records, or the proxy has found a loss. Absent once you have
+    /// acknowledged it.
     RecordsLost,
     /// The backup that `restoreFrom` names had records. Absent if it had, or once you have confirmed
     /// the restore.

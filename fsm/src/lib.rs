@@ -21,6 +21,7 @@ mod execution;
 mod facts;
 pub mod guard;
 mod input;
+pub mod later;
 pub mod pattern;
 pub mod phase;
 pub mod reason;

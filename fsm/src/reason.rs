@@ -1,12 +1,11 @@
 //! The reason codes: a closed set, so that conditions, Events and metric labels agree and each has
-//! a way out in the docs.
-
-use std::fmt;
+//! a way out in the docs. New ones go to [`crate::later`].
 
 macro_rules! reasons {
-    ($($(#[doc = $doc:literal])+ $name:ident $(needs $person:ident)? => $remedy:literal,)+) => {
+    ($(#![$attribute:meta])? $($(#[doc = $doc:literal])+ $name:ident $(needs $person:ident)? => $remedy:literal,)+) => {
         /// Why. `CamelCase` as in Kubernetes conditions; also the metric label.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        $(#[$attribute])?
         pub enum Reason { $($(#[doc = $doc])+ $name,)+ }
 
         impl Reason {
@@ -36,8 +35,15 @@ macro_rules! reasons {
                 NEEDS[self as usize]
             }
         }
+
+        impl std::fmt::Display for Reason {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
     };
 }
+pub(crate) use reasons;
 
 reasons! {
     /// The operator has seen the object and has not acted yet.
@@ -385,7 +391,8 @@ reasons! {
     Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
     RebuildImpossible => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
-    /// The volume was rebuilt from the backup, which may lack the last records.
+    /// The volume was rebuilt from the backup, which may lack the last records. Or the proxy has found
+    /// records that the broker cannot read.
     RecordsLost => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them.
     RecordsNotSaved needs person => "Keep records longer, back up more often, or set `continuous`. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
@@ -438,12 +445,6 @@ reasons! {
     TransactionsInUse => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
     /// A connector runs, but waits for its database, falls behind, or refuses every request.
     ConnectorWarning => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
 }
 
 /// A reason with its message: the code is for machines, the message for people.

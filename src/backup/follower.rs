@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SubsecRound, TimeDelta, Utc};
 use kube::ResourceExt;
 use rivven_fsm::backup::Follower;
 use tokio::time::Instant;
@@ -19,6 +19,8 @@ use crate::shared::last_backup::{CLOCK_SKEW, follower_pods, sanitized};
 
 /// `status.recoverableUntil` changes at most this often.
 const STATUS_INTERVAL: Duration = Duration::from_mins(1);
+/// A follower reports its delay in whole seconds, rounded down.
+const ROUNDING: TimeDelta = TimeDelta::seconds(1);
 
 pub(super) async fn observe(
     observer: &Observer,
@@ -45,6 +47,7 @@ pub(super) async fn observe(
         let progress = state.follower.get_or_insert_with(|| {
             Box::new(FollowerProgress {
                 behind: (Instant::now(), Duration::ZERO),
+                behind_since: None,
                 published: None,
             })
         });
@@ -68,6 +71,7 @@ pub(super) async fn observe(
                     progress.published = Some((Instant::now(), until));
                 }
                 follower.error = status.error.map(|error| sanitize(&error, &[]));
+                follower.held_back = status.held_back.map(|what| sanitize(&what, &[]));
                 follower.diverged = status.diverged.map(|what| sanitize(&what, &[]));
                 follower.missed = status.missed.map(sanitized);
                 follower.superseded = status.superseded.map(|what| sanitize(&what, &[]));
@@ -76,6 +80,17 @@ pub(super) async fn observe(
             Err(why) => follower.error = Some(why.to_owned()),
         }
         follower.behind = progress.behind.1 + progress.behind.0.elapsed();
+        // Both ends of this difference move, so it would otherwise change the status at every poll.
+        let behind = TimeDelta::from_std(follower.behind).unwrap_or_default();
+        let since = (now - behind).trunc_subsecs(0) - ROUNDING;
+        let is_near = |before: &DateTime<Utc>| {
+            (since - *before).num_seconds().unsigned_abs() < STATUS_INTERVAL.as_secs()
+        };
+        progress.behind_since = progress
+            .behind_since
+            .filter(|it| is_near(it) && follower.is_behind())
+            .or(follower.is_behind().then_some(since));
+        follower.behind_since = progress.behind_since;
         follower.recoverable_until = progress.published.map(|(_, until)| until);
     });
     follower

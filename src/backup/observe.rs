@@ -50,6 +50,8 @@ pub struct BackupView {
 struct RunResult {
     /// The restore point, named after the time up to which it has all records.
     point: String,
+    /// The earlier time up to which it has them, if an open transaction held records back.
+    until: Option<DateTime<Utc>>,
     records: u64,
     bytes: u64,
     gaps: u64,
@@ -185,8 +187,8 @@ pub(crate) async fn observe_backup(
     let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
     let after = |time| schedule::next_of_cron_job(schedule?, &spec.time_zone, time);
     let begun = cron_job.as_deref().and_then(recorded_since);
-    observation.due =
-        begun.and_then(|since| after(last.as_ref().map_or(since, |last| last.until.max(since))));
+    let ran = newest.as_ref().map(LastBackup::point_time);
+    observation.due = begun.and_then(|since| after(ran.map_or(since, |ran| ran.max(since))));
     let view = BackupView {
         observation,
         next: after(now),
@@ -301,7 +303,9 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
         .message
         .as_deref()
         .and_then(|result| serde_json::from_str(result).ok());
-    let until = result.as_ref().and_then(|result| point_time(&result.point));
+    let until = result
+        .as_ref()
+        .and_then(|it| it.until.or(point_time(&it.point)));
     let success = Success {
         until: until.unwrap_or_else(|| time(&end.started_at)),
         at: time(&end.finished_at),
@@ -312,12 +316,15 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
     };
     let mut last = LastBackup::new(backup, success);
     if let Some(RunResult {
+        point,
+        until,
         protected,
         shortfalls,
         ..
     }) = result
     {
         let clean = |text: Option<String>| text.map(|text| sanitize(&text, &[]));
+        last.point = until.map(|_| point);
         last.protected = protected;
         last.shortfalls = Shortfalls {
             incomplete: clean(shortfalls.incomplete),

@@ -1,4 +1,4 @@
-//! The broker client: connections, capabilities by version, requests and cached responses.
+//! The broker client: load, capabilities by version, requests and cached responses.
 //!
 //! Anybody who may create a `RivvenCluster` chooses what runs as its brokers, so responses are not
 //! trusted: they have a memory budget, and text for a status, Event or log is cut to one line.
@@ -44,12 +44,11 @@ pub use self::operations::exchange::{exchange, exchange_with_tls, first_records}
 pub use self::operations::health::Inquiry;
 pub(crate) use self::operations::offsets::{Start, commit_start_offsets};
 pub(crate) use self::operations::positions::{GroupOffsets, committed_offsets, next_record};
-pub(crate) use self::operations::reports::{
-    ProxyStatus, connections, follower_status, proxy_status,
-};
+pub(crate) use self::operations::reports::{ProxyStatus, follower_status, load, proxy_status};
 pub use self::remembered::Freshness;
 pub use self::requests::descriptions::TopicState;
 pub use self::tls::{Certificate, Tls};
 pub use self::token::Token;
 pub use self::wire::login::Login;
+pub(crate) use cache::brokers::Load;
 pub use rivven_broker_client::redact::without_secrets;

@@ -2,6 +2,7 @@
 
 pub(crate) mod canary;
 pub(crate) mod execute;
+mod losses;
 pub(crate) mod moves;
 pub mod observe;
 pub(crate) mod rejections;
@@ -14,7 +15,8 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Findings, Input, Object, Step};
+use rivven_fsm::cluster::{Findings, Input, Object, ProxyReport, Step};
+use rivven_fsm::later::{self, Additions};
 use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
 
 use self::execute::canary::record_canary;
@@ -27,6 +29,7 @@ use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
+use crate::k8s::write::status::added_conditions;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
@@ -55,25 +58,31 @@ impl Reconciler for RivvenCluster {
         let (caches, memory) = (&observer.caches, &observer.memory);
         let canary = observe::canary::observe(observer, self, seen).await;
         let first = view.members.first().map(|(_, broker)| broker);
-        let limit =
-            conditions::connection_limit(observer, self, seen, first.zip(view.token.as_ref()))
-                .await;
+        let load = conditions::load(observer, self, seen, first.zip(view.token.as_ref())).await;
 
         let ([.., uid], set) = (
             identity(&self.metadata),
             view.live.get(&Object::StatefulSet),
         );
-        let mut findings = observe::protection::observe(observer, self, seen, set);
-        findings.connection_limit = limit;
-        findings.has_transactions =
-            seen.is_available(0) && first.is_some_and(|it| observer.brokers.has_transactions(it));
+        let mut findings =
+            observe::protection::observe(observer, self, seen, set, load.unwrap_or_default());
+        findings.connection_limit =
+            load.and_then(|it| conditions::connection_limit(caches, self, it));
+        let available = first.filter(|_| seen.is_available(0));
+        if let Some(health) = available.and_then(|it| observer.brokers.proxy_health(it)) {
+            let proxy = findings.proxy.insert(ProxyReport::default());
+            proxy.has_transactions = health.transactions;
+            proxy.aborted = health.aborted_ranges;
+            proxy.new_losses = losses::unseen(self, health.losses);
+            findings.has_transactions = health.transactions;
+        }
         findings.retention = retention_status(caches, memory, self, seen);
         findings.kept_records = conditions::kept_records(memory, self);
         findings.hold = hold(memory, self, (uid, None), ctx.now());
         findings.poll_interval = poll_interval(observer, seen);
         findings.incomplete_restore = conditions::incomplete_restore(self);
         findings.empty_restore = conditions::empty_restore(self);
-        findings.lost_in_rebuilds = conditions::losses(self);
+        findings.lost_in_rebuilds = losses::recorded(self);
         findings.size_without_unit = self.spec.size_without_unit();
         if let Some(access) = state::remembered(observer, uid) {
             // The pod may wait for the Secret with the logins, which is not watched.
@@ -107,13 +116,23 @@ impl Reconciler for RivvenCluster {
             .decide()
     }
 
+    fn additions(observed: &Observed) -> Additions {
+        observed.findings.additions(&observed.view.observation)
+    }
+
     fn new_status(
         &self,
         observed: &Observed,
         decision: &Decision<Step>,
         now: DateTime<Utc>,
     ) -> Self::Status {
-        status::build(self, &observed.view.observation, decision, now)
+        let mut status = status::build(self, &observed.view.observation, decision, now);
+        let additions = Self::additions(observed);
+        status.reason = Some(additions.reason(decision).to_owned());
+        status
+            .conditions
+            .extend(added_conditions(self, additions.conditions, now));
+        status
     }
 
     fn status_interval(phase: Phase) -> Duration {
@@ -151,6 +170,10 @@ impl Reconciler for RivvenCluster {
             }
             _ => cluster_step(executor, self, &observed.view, brokers, step).await,
         }
+    }
+
+    async fn execute_addition(&mut self, ctx: &Context, step: &later::Step) -> StepResult {
+        execute::added_step(&ctx.executor, self, step).await
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

@@ -26,6 +26,9 @@ pub const REVISION: &str = "controller-revision-hash";
 /// Annotation that `kubectl rollout restart` puts on a pod template, and so on pods.
 pub const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
 
+/// Annotation of a claim: the node for which its volume was provisioned.
+pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+
 /// Returns the plain HTTP address of a pod on this port.
 pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
     Some(BrokerAddress {

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::names::{
-    CANARY, FINALIZER, LAST_REHEARSAL, REBUILD_STATE, RECORDS_LOST, REMEMBERED, RESTORED,
-    UNDELIVERED,
+    CANARY, FINALIZER, LAST_REHEARSAL, LOSSES_SEEN, REBUILD_STATE, RECORDS_LOST, REMEMBERED,
+    RESTORED, UNDELIVERED,
 };
 
 /// New annotations go here, because the length of [`REMEMBERED`] is part of its public type.
@@ -19,6 +19,7 @@ fn keys() -> impl Iterator<Item = &'static str> {
     REMEMBERED.into_iter().chain([
         CANARY,
         LAST_REHEARSAL,
+        LOSSES_SEEN,
         REBUILD_STATE,
         RECORDS_LOST,
         RESTORED,

@@ -206,7 +206,20 @@ impl Metrics {
 
     /// Replaces the phase, conditions and blocking reasons of an object.
     pub fn object<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
-        self.series.objects.set(kind, namespace, name, decision);
+        self.object_with(kind, namespace, name, decision, &[]);
+    }
+
+    pub(crate) fn object_with<S>(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        decision: &Decision<S>,
+        added: &[rivven_fsm::later::Condition],
+    ) {
+        self.series
+            .objects
+            .set(kind, namespace, name, decision, added);
     }
 
     /// Removes the series of a deleted object.

@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use rivven_fsm::{ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
+use rivven_fsm::{ConditionStatus, Decision, Kind, Phase, Reason, later};
 
 use super::descriptions::{BLOCKED, CONDITION, PHASE};
 
@@ -24,11 +24,18 @@ struct State {
     phase: Phase,
     blocked: BTreeSet<Reason>,
     /// The conditions that need attention.
-    conditions: Vec<(ConditionType, ConditionStatus, Reason)>,
+    conditions: Vec<(&'static str, ConditionStatus, &'static str)>,
 }
 
 impl Objects {
-    pub(super) fn set<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
+    pub(super) fn set<S>(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        decision: &Decision<S>,
+        added: &[later::Condition],
+    ) {
         let abnormal = decision.conditions.iter().filter(|condition| {
             condition
                 .kind
@@ -43,7 +50,12 @@ impl Objects {
                 .map(|blocked| blocked.reason)
                 .collect(),
             conditions: abnormal
-                .map(|condition| (condition.kind, condition.status, condition.reason))
+                .map(|it| (it.kind.as_str(), it.status, it.reason.as_str()))
+                .chain(
+                    added
+                        .iter()
+                        .map(|it| (it.kind.as_str(), it.status, it.reason.as_str())),
+                )
                 .collect(),
         };
         self.0
@@ -79,9 +91,9 @@ impl Collector for Objects {
             for (key, state) in objects.iter() {
                 for (condition, status, reason) in &state.conditions {
                     let labels = [
-                        ("type", condition.as_str()),
+                        ("type", *condition),
                         ("status", status.as_str()),
-                        ("reason", reason.as_str()),
+                        ("reason", *reason),
                     ];
                     gauge(&mut conditions, key, &labels)?;
                 }

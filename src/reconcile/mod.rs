@@ -31,6 +31,8 @@ pub(crate) use reconciler::{Cached, Pass, Reconciler, STATUS_INTERVAL, forget};
 
 /// A rejected step is remembered and changes the next decision, so that follows soon.
 const AFTER_REJECTION: Duration = Duration::from_millis(100);
+/// A failed step of the additions has no back-off, because that would delay the other steps.
+const AFTER_FAILED_ADDITION: Duration = Duration::from_secs(10);
 
 pub(crate) async fn reconcile<K: Reconciler>(
     cached: Arc<impl Cached<Kind = K>>,
@@ -95,6 +97,7 @@ impl<'a, K: Reconciler> Run<'a, K> {
         let (ctx, uid) = (self.ctx, self.object.uid().unwrap_or_default());
         let observed = self.object.observe(ctx, self.pass).await?;
         let decision = K::decide(&report::subject(ctx, &self.object), &observed);
+        let is_recorded = self.execute_additions(&observed).await;
         let retry = retry::pending(&ctx.observer.memory, &uid, &decision);
 
         let backs_off = retry.as_ref().is_some_and(|retry| !retry.wait.is_zero());
@@ -109,7 +112,8 @@ impl<'a, K: Reconciler> Run<'a, K> {
 
         // The status comes first, so that users see what is about to happen.
         let is_transient = K::Step::is_transient(&decision) && !self.skipped_phase;
-        let mut requeue = decision.requeue;
+        let again = (!is_recorded).then_some(AFTER_FAILED_ADDITION);
+        let mut requeue = decision.requeue.into_iter().chain(again).min();
         if let Some(retry) = &retry {
             let step = &decision.steps[retry.step];
             let failed = step.failed(&decision, &retry.error);
@@ -153,6 +157,19 @@ impl<'a, K: Reconciler> Run<'a, K> {
         self.pass.reading == Reading::Cached
             && self.object.meta().deletion_timestamp.is_none()
             && decision.steps.iter().any(StepRules::needs_live_read)
+    }
+
+    /// Returns false if a step failed.
+    async fn execute_additions(&mut self, observed: &K::Observed) -> bool {
+        let mut events = StepReporter::new(self.ctx, observed);
+        let mut is_done = true;
+        for step in K::additions(observed).steps {
+            let result = Box::pin(self.object.execute_addition(self.ctx, &step)).await;
+            self.ctx.record_write(self.object.meta());
+            Box::pin(events.outcome(&self.object, step.name(), &result)).await;
+            is_done &= result.is_ok();
+        }
+        is_done
     }
 
     /// Runs the steps. Returns when to retry if one failed or was rejected.

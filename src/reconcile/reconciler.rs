@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::core::object::HasStatus;
+use rivven_fsm::later::{self, Additions};
 use rivven_fsm::{Decision, Kind, Phase, StepRules, Subject};
 use serde::Serialize;
 
@@ -17,7 +18,7 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::key::{Namespaced, identity};
 use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
-use crate::k8s::write::error::StepResult;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::observer::Observer;
 
 /// The default of [`Reconciler::status_interval`].
@@ -60,6 +61,11 @@ pub(crate) trait Reconciler:
     /// Calls the kind's `Input::decide`, and nothing else: only that is covered by the property tests.
     fn decide(subject: &Subject<'_>, observed: &Self::Observed) -> Decision<Self::Step>;
 
+    /// Returns what the kind's state machine decides besides.
+    fn additions(_observed: &Self::Observed) -> Additions {
+        Additions::default()
+    }
+
     fn new_status(
         &self,
         observed: &Self::Observed,
@@ -87,6 +93,16 @@ pub(crate) trait Reconciler:
         observed: &Self::Observed,
         step: &Self::Step,
     ) -> impl Future<Output = StepResult> + Send;
+
+    /// Runs a step of [`Self::additions`].
+    fn execute_addition(
+        &mut self,
+        _ctx: &Context,
+        step: &later::Step,
+    ) -> impl Future<Output = StepResult> + Send {
+        let why = format!("{} is not a step of a {}", step.name(), Self::KIND);
+        std::future::ready(Err(StepError::Internal(why)))
+    }
 
     /// Drops the connections and credentials of a deleted object.
     fn forget(_observer: &Observer, _meta: &ObjectMeta) {}

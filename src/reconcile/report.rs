@@ -62,7 +62,9 @@ pub(super) async fn decision<K: Reconciler>(
         .await?;
     let before = object.status_mut().replace(status);
     let [namespace, name, uid] = identity(object.meta());
-    ctx.metrics.object(K::KIND, namespace, name, decision);
+    let added = K::additions(observed).conditions;
+    ctx.metrics
+        .object_with(K::KIND, namespace, name, decision, &added);
     object.export_metrics(ctx, observed);
     let Some(written) = written else {
         return Ok(());
@@ -77,11 +79,19 @@ pub(super) async fn decision<K: Reconciler>(
     let new = |kind| {
         decision
             .condition(kind)
-            .filter(|c| !has_condition(&before, c))
+            .filter(|c| !has_condition(&before, c.kind.as_str(), &c.message))
     };
     for warning in Warning::ALL {
         if let Some(warning) = new(warning.condition) {
             warn_about(executor, object, warning).await;
+        }
+    }
+    for it in added {
+        let kind = it.kind.as_str();
+        if !has_condition(&before, kind, &it.message) {
+            executor
+                .warning_event_with_code(object, kind, it.reason.as_str(), it.message)
+                .await;
         }
     }
     let name = log_name(K::KIND, object.meta());
@@ -122,10 +132,10 @@ async fn warn_about(executor: &Executor, object: &impl Reconciler, about: &Condi
         .await;
 }
 
-fn has_condition(status: &impl Serialize, condition: &Condition) -> bool {
+fn has_condition(status: &impl Serialize, kind: &str, message: &str) -> bool {
     let status = json!(status);
     let mut all = status["conditions"].as_array().into_iter().flatten();
-    all.any(|c| c["type"] == condition.kind.as_str() && c["message"] == condition.message)
+    all.any(|c| c["type"] == kind && c["message"] == message)
 }
 
 /// Returns whether the decision changes the phase.

@@ -32,9 +32,18 @@ impl<'a, K: Reconciler> StepReporter<'a, K> {
     }
 
     pub(super) async fn step(&mut self, object: &K, step: &K::Step, result: &StepResult) {
-        let (name, label) = (log_name(K::KIND, object.meta()), step.label());
+        if result.is_ok() && !step.reports_success() {
+            return self
+                .ctx
+                .metrics
+                .step(K::KIND, step.label(), StepOutcome::Done);
+        }
+        self.outcome(object, step.label(), result).await;
+    }
+
+    pub(super) async fn outcome(&mut self, object: &K, label: &'static str, result: &StepResult) {
+        let name = log_name(K::KIND, object.meta());
         let (outcome, event) = match result {
-            Ok(_) if !step.reports_success() => (StepOutcome::Done, None),
             Ok(note) => {
                 info!(object = %name, step = %label, outcome = %note);
                 (StepOutcome::Done, Some(Ok(note.clone())))

@@ -27,6 +27,9 @@ const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 pub(crate) struct LastBackup {
     #[serde(flatten)]
     pub(crate) success: Success,
+    /// The restore point, if it is not named after the time up to which it has all records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) point: Option<String>,
     /// The restore points with records that the broker has lost, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) protected: Vec<String>,
@@ -70,6 +73,7 @@ impl LastBackup {
     pub(crate) fn new(backup: &RivvenBackup, success: Success) -> Self {
         Self {
             success,
+            point: None,
             protected: Vec::new(),
             shortfalls: Shortfalls::default(),
             backup: backup.uid(),
@@ -104,10 +108,17 @@ impl LastBackup {
         is_own.then_some(last)
     }
 
+    pub(crate) fn point_time(&self) -> DateTime<Utc> {
+        self.point
+            .as_deref()
+            .and_then(point_time)
+            .unwrap_or(self.success.until)
+    }
+
     /// Returns the newest restore point from before the `loss`.
     pub(crate) fn point_before(mut self, loss: DateTime<Utc>) -> Option<String> {
-        if self.success.until < loss {
-            return Some(self.success.until.format(POINT_NAME).to_string());
+        if self.point_time() < loss {
+            return Some(self.point_time().format(POINT_NAME).to_string());
         }
         self.protected
             .retain(|point| point_time(point) < Some(loss));
@@ -129,7 +140,11 @@ impl LastBackup {
         let fits_status = i64::try_from(records.max(bytes).max(gaps)).is_ok();
         self.protected.retain(|point| point_time(point).is_some());
         self.shortfalls.missed = self.shortfalls.missed.map(sanitized);
-        (past.contains(&until) && past.contains(&at) && fits_status).then_some(self)
+        (past.contains(&until)
+            && past.contains(&self.point_time())
+            && past.contains(&at)
+            && fits_status)
+            .then_some(self)
     }
 }
 

@@ -20,3 +20,4 @@ pub(crate) mod retention;
 pub(crate) mod sinks;
 pub(crate) mod summary;
 pub(crate) mod topic_owner;
+pub(crate) mod volume_check;

@@ -22,7 +22,7 @@ use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{allows, resolve_cluster, unreadable_scopes};
 use crate::shared::topic_owner::{manages_topic, older_duplicate, successor};
-use crate::shared::{acls, canary, rebuild};
+use crate::shared::{acls, canary, rebuild, volume_check};
 
 /// The observed state of a topic, and the data that its steps need.
 pub struct TopicView {
@@ -178,7 +178,7 @@ async fn describe_topic(
         .await
     {
         Ok(Some(state)) => state,
-        Ok(None) => return (fsm::Reported::Absent, None),
+        Ok(None) => return (unlisted(&observer.caches, address, name), None),
         Err(error) => {
             return (
                 fsm::Reported::Unknown {
@@ -231,6 +231,19 @@ async fn describe_topic(
         },
     };
     (reported, Some(state))
+}
+
+/// A topic that the broker could not open is not absent: it must neither be created nor count as deleted.
+fn unlisted(caches: &Caches, broker: &BrokerAddress, topic: &str) -> fsm::Reported {
+    let pod = caches.pods.get(&broker.namespace, &broker.pod);
+    let files = pod.and_then(|it| volume_check::result(&it)?.files);
+    if files.is_some_and(|it| it.may_have_closed(topic)) {
+        let why = "it may open too few files for all topics; see the condition FilesAvailable of the RivvenCluster";
+        return fsm::Reported::Unknown {
+            why: why.to_owned(),
+        };
+    }
+    fsm::Reported::Absent
 }
 
 /// Returns true if the cluster lets objects in other namespaces adopt the topic. Without the

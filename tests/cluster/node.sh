@@ -47,8 +47,12 @@ state = "$run/containerd"
     conf_dir = "$STATE/cni"
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
+    base_runtime_spec = "$home/container.json"
     options = { Root = "$run/runc" }
 Y
+# Containers get a soft limit of 1,024 open files, as they do with containerd 2. They would otherwise inherit the one that
+# containerd has raised for itself.
+ctr oci spec | sed "s/\"hard\": 1024/\"hard\": $(ulimit -Hn)/" >"$home/container.json"
 # A proxy that does not exist: a pull fails without asking a registry outside the machine.
 start "containerd-$number" env -u no_proxy -u NO_PROXY HTTPS_PROXY=http://127.0.0.1:1 HTTP_PROXY=http://127.0.0.1:1 containerd -c "$home/containerd.toml"
 await "containerd" test -S "$run/containerd.sock"

@@ -282,7 +282,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 severity: "warning",
                 expr: r#"max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) == 1"#,
                 wait: "0m",
-                summary: "The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup",
+                summary: "Cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup, or has unreadable records",
                 description: "The condition RecordsLost names what may be missing. No record expires until you acknowledge it.",
                 section: "records-are-lost",
                 fires: &[
@@ -512,6 +512,21 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 section: "something-is-not-ready",
                 fires: &[
                     r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumeChecked",status="False",reason="VolumeUnchecked"} 1"#,
+                ],
+                silent: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"} 1"#,
+                ],
+            },
+            Alert {
+                name: "RivvenBrokerNearLimit",
+                severity: "warning",
+                expr: r#"max by (namespace, name, reason) (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"}) == 1"#,
+                wait: "15m",
+                summary: "The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} nears or exceeds a limit: {{ $labels.reason }}",
+                description: "The condition FilesAvailable or TransactionsAvailable says what to do.",
+                section: "something-is-not-ready",
+                fires: &[
+                    r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="FilesAvailable",status="False",reason="FileLimitLow"} 1"#,
                 ],
                 silent: &[
                     r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"} 1"#,

@@ -49,7 +49,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Brokers and pods",
         "BrokerExited BrokerNotReady BrokerNotStopped BrokerRefused BrokerSilent \
          BrokerUnreachable BrokersStarting ConnectionLimitReached ContainerConfigError CrashLoop \
-         ClientsUnprotected NodeLost NodeUnreachable TransactionsInUse \
+         ClientsUnprotected NodeLost NodeUnreachable TransactionsInUse ManyAbortedRecords \
          ImagePullFailed OutOfMemory PodCannotStart PodFailed PodRefused Unschedulable",
     ),
     (
@@ -62,7 +62,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Volumes",
-        "QuotaExceeded ReplacingStatefulSet SizeWithoutUnit WalNotTrimmed \
+        "FileLimitLow TopicsNotOpened QuotaExceeded ReplacingStatefulSet SizeWithoutUnit WalNotTrimmed \
          StaleVolume StoppedToGrow StorageClassChangeRefused \
          StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
          VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
@@ -124,9 +124,8 @@ pub fn page() -> Result<String, Box<dyn Error>> {
         let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
         writeln!(text, "| `{reason}` | {meaning} | {remedy} |")?;
     }
-    let mut unlisted: BTreeMap<_, _> = Reason::ALL
-        .iter()
-        .map(|reason| (reason.as_str(), reason))
+    let mut unlisted: BTreeMap<_, _> = rivven_fsm::later::all_reasons()
+        .map(|reason| (reason.code, reason))
         .collect();
     for (subject, codes) in SUBJECTS {
         write!(
@@ -137,8 +136,8 @@ pub fn page() -> Result<String, Box<dyn Error>> {
             let reason = unlisted
                 .remove(code)
                 .ok_or_else(|| format!("{code} is not a reason, or is listed twice"))?;
-            let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
-            let manual = if reason.needs_person() { "yes" } else { "" };
+            let (meaning, remedy) = (reason.meaning.trim(), with_links(reason.remedy));
+            let manual = if reason.needs_person { "yes" } else { "" };
             writeln!(text, "| `{code}` | {meaning} | {remedy} | {manual} |")?;
         }
     }

@@ -3,7 +3,7 @@
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
-use crate::one_broker::running;
+use crate::one_broker::{lose_volume, message, reports, running};
 use crate::support::{BACKUPS, World, backup, condition};
 
 /// Starts a broker with a continuous backup that has caught up.
@@ -75,6 +75,10 @@ async fn an_unresponsive_failing_or_restarting_continuous_backup_is_reported_as_
             "503 Slow Down",
         ),
         (
+            json!({ "recoverableUntil": until, "behindSeconds": 200, "heldBack": "an open transaction" }),
+            " UTC: an open transaction",
+        ),
+        (
             json!({ "behindSeconds": 1, "error": "disk full" }),
             "disk full",
         ),
@@ -94,6 +98,23 @@ async fn an_unresponsive_failing_or_restarting_continuous_backup_is_reported_as_
         world.pass(20).await;
         assert_eq!(world.phase(BACKUPS, "b"), "Ready");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_beside_an_open_transaction_promises_only_the_time_before_it() {
+    let world = running().await;
+    let until = "2020-01-01T01:45:00Z";
+    let saved =
+        json!({ "point": "20200101T020000Z", "until": until, "records": 5, "bytes": 7, "gaps": 0 });
+    world.behave(move |pod| {
+        (pod["spec"]["containers"][0]["args"][0] == "create")
+            .then(|| Behaviour::EndsWith(0, saved.to_string()))
+    });
+    world.apply_and_settle(backup(&json!({}))).await;
+    assert_eq!(world.status(BACKUPS, "b")["recoverableUntil"], until);
+    lose_volume(&world, 0);
+    reports(&world, "RecordsGone").await;
+    assert!(message(&world).contains("20200101T020000Z"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,6 +161,29 @@ async fn an_unreachable_node_is_reported_without_the_permission_to_read_it() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_only_lacks_the_label_of_its_driver_is_not_dead() {
+    let scene = Scene::new("topology.topolvm.io/node", true).await;
+    let world = &scene.world;
+    scene.declare_dead(false);
+    set_ready(world, &scene.node, "True");
+    world.sim.edit("nodes", "", &scene.node, |it| {
+        it["metadata"]["labels"] = json!({})
+    });
+    world.pass(50).await;
+    assert!(scene.has_claim());
+    assert_message(&status(world), "selected-node=NODE");
+
+    world.annotate(
+        CLAIMS,
+        CLAIM,
+        "volume.kubernetes.io/selected-node",
+        Some(&scene.node),
+    );
+    scene.declare_dead(true);
+    until(world, "NodeLost", |status| status["reason"] == "NodeLost").await;
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;

@@ -1,5 +1,7 @@
 //! The volume check and the proxy run by default, and never keep a broker from starting.
 
+use std::time::Duration;
+
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
@@ -7,8 +9,8 @@ use crate::generations::{ALONE, upgraded};
 use crate::one_broker::{reports, restart_operator, running};
 use crate::support::broker::Fleet;
 use crate::support::{
-    CLUSTERS, TOPICS, World, assert_message, assert_phase, change, cluster, condition, items, pods,
-    released, restarted, status, text, topic_of_x, until,
+    CLUSTERS, TOPICS, World, as_wanted, assert_message, assert_phase, change, cluster, condition,
+    items, pods, released, restarted, status, text, topic_of_x, until,
 };
 
 const ALL: &str = "check-volume rivven tls-proxy wal-trimmer";
@@ -102,7 +104,7 @@ async fn a_guaranteed_pod_of_latest_stays_guaranteed_and_its_owner_can_turn_the_
 async fn a_running_broker_says_what_it_risks_until_its_restart() {
     let world = upgraded::<Fleet>(ALONE).await;
     assert_eq!(names(&world), "rivven");
-    for risk in ["power cut", "consumer groups"] {
+    for risk in ["power cut", "consumer groups", "open files"] {
         assert_message(&condition(&status(&world), "RestartAdvised"), risk);
     }
 }
@@ -174,8 +176,8 @@ async fn a_cluster_says_that_its_proxy_only_relays_for_an_unknown_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_use_of_transactions_is_a_condition() {
-    let world: World = World::with(released()).await;
+async fn after_a_transaction_only_a_person_takes_the_proxy_away() {
+    let mut world: World = World::with(released()).await;
     assert!(condition(&status(&world), "TransactionsAtomic").is_null());
     world.fleet.report("proxy", json!({ "transactions": true }));
     until(&world, "the next health check", |status| {
@@ -187,6 +189,95 @@ async fn the_use_of_transactions_is_a_condition() {
         &condition(&status(&world), "TransactionsAtomic"),
         "proxyRefusesTransactions",
     );
+
+    // The node dies while the operator is down, and the next one cannot pull the image.
+    world.stop();
+    world
+        .fleet
+        .report("proxy", json!({ "transactions": false }));
+    with_container(
+        &world,
+        "tls-proxy",
+        Behaviour::Waits("tls-proxy", "ImagePullBackOff"),
+    );
+    world.delete("pods", "rivven-x-0");
+    world.start(|_| {});
+    world.pass(40).await;
+    assert_eq!(names(&world), ALL);
+    assert_phase(&status(&world), "Degraded", "ImagePullFailed");
+    assert_message(&status(&world), "set sidecars.proxyDisabled");
+    change(&world, &json!({ "sidecars": { "proxyDisabled": true } }));
+    as_wanted(&world).await;
+    assert_eq!(names(&world), WITHOUT_PROXY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_proxy_reports_aborted_ranges_and_each_loss_until_it_is_acknowledged() {
+    let mut world: World = World::with_resync(Duration::from_mins(5));
+    world
+        .fleet
+        .report("proxy", json!({ "transactions": false }));
+    world.apply_and_settle(released()).await;
+    let report = async |world: &World, count: u64, losses: &[&str]| {
+        let ranges = json!({ "count": count, "limit": 100, "topic": "orders" });
+        let health = json!({ "transactions": false, "abortedRanges": ranges, "losses": losses });
+        world.fleet.report("proxy", health);
+        world.pass(65).await;
+        condition(&status(world), "TransactionsAvailable")
+    };
+    assert!(report(&world, 49, &[]).await.is_null());
+    assert!(condition(&status(&world), "TransactionsAtomic").is_object());
+    let warning = report(&world, 50, &["offsets 5..90"]).await;
+    assert_message(&warning, "topic orders");
+    assert!(world.scrape().contains("ManyAbortedRecords"));
+    // A restarted proxy has forgotten the loss.
+    assert_eq!(report(&world, 70, &[]).await, warning);
+    assert_eq!(world.warnings("ManyAbortedRecords"), 1);
+    assert_phase(&status(&world), "Ready", "RecordsLost");
+
+    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    world.restart();
+    report(&world, 0, &["offsets 5..90", "a damaged journal"]).await;
+    let lost = text(&condition(&status(&world), "RecordsLost")["message"]);
+    assert!(lost.starts_with("a damaged journal. "), "{lost}");
+    assert!(condition(&status(&world), "TransactionsAtomic").is_null());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_starts_without_a_failing_launcher_and_says_what_its_limit_costs() {
+    let world: World = World::started();
+    let fault = "exec /rivven-launcher/launcher: exec format error";
+    world.behave(|pod| {
+        let is_launched = pod["spec"]["containers"][0]["command"].is_array();
+        is_launched.then(|| Behaviour::CrashLoop(fault.to_owned()))
+    });
+    let config = json!({ "logSegmentBytes": 16 << 20 });
+    world.apply(cluster(
+        &json!({ "replicas": 1, "version": "0.0.22", "config": config }),
+    ));
+    as_wanted(&world).await;
+    assert_eq!(names(&world), ALL);
+    let files = || condition(&status(&world), "FilesAvailable");
+    assert_eq!(files()["reason"], "FileLimitLow");
+    assert_message(&files(), fault);
+
+    let report = async |limit: u64, closed: &[&str]| {
+        let files = json!({ "limit": limit, "segments": 544, "closed": closed, "more": 0 });
+        world.edit("pods", "rivven-x-0", |pod| {
+            pod["status"]["initContainerStatuses"][0]["state"]["terminated"]["message"] =
+                json!(json!({ "files": files }).to_string());
+        });
+        world.pass(5).await;
+    };
+    report(4096, &[]).await;
+    assert!(files().is_null());
+    report(1024, &["orders"]).await;
+    assert_phase(&status(&world), "Ready", "TopicsNotOpened");
+    assert_message(&files(), "topics: orders");
+    world.apply(topic_of_x("orders", &json!({})));
+    world.pass(5).await;
+    assert_message(&world.status(TOPICS, "orders"), "FilesAvailable");
+    assert!(!world.fleet.topics().contains_key("orders"));
 }
 
 #[cfg(feature = "long")]

@@ -20,6 +20,7 @@ mod process_client;
 mod process_leader;
 mod process_servers;
 mod released_api;
+mod released_enums;
 mod render;
 mod revision;
 mod workflows;

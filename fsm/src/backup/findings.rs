@@ -48,6 +48,10 @@ pub struct Follower {
     pub pod: Option<Pod>,
     /// The time since the pod was last known to have saved every record. Grows while it is unreachable.
     pub behind: Duration,
+    /// The time at which `behind` began. It stays while the backup makes no progress.
+    pub behind_since: Option<DateTime<Utc>>,
+    /// What keeps the pod from saving newer records, such as an open transaction.
+    pub held_back: Option<String>,
     /// The pod's last error, or why it does not respond.
     pub error: Option<String>,
     /// The broker has lost records, or has reused their offsets for other records.
@@ -110,6 +114,10 @@ impl Findings {
 }
 
 impl Follower {
+    pub fn is_behind(&self) -> bool {
+        self.behind > BEHIND_AFTER
+    }
+
     fn fault(&self, now: DateTime<Utc>) -> Option<Cause> {
         if let Some(what) = &self.diverged {
             return Some(Cause::new(
@@ -117,7 +125,7 @@ impl Follower {
                 format!("the broker has lost records that the archive still keeps: {what}"),
             ));
         }
-        if self.behind <= BEHIND_AFTER {
+        if !self.is_behind() {
             return None;
         }
         let of_pod = self
@@ -128,10 +136,17 @@ impl Follower {
         let why = of_pod
             .as_deref()
             .or(self.error.as_deref())
+            .or(self.held_back.as_deref())
             .unwrap_or("records are published faster than they are saved");
+        let since = self
+            .behind_since
+            .map(|at| format!(", and may lack the records since {at}"));
         Some(Cause::new(
             Reason::BackupBehind,
-            format!("the continuous backup is more than two minutes behind: {why}"),
+            format!(
+                "the continuous backup is more than two minutes behind{}: {why}",
+                since.unwrap_or_default()
+            ),
         ))
     }
 }

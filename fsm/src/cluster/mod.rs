@@ -22,8 +22,8 @@ pub mod version_check;
 
 pub use admission::{Candidate, admit};
 pub use decide::{
-    Findings, Input, decide, decide_next, decide_with_canary, decide_with_operations, forecast,
-    retry_after, step_failed,
+    AbortedRanges, Findings, Input, OpenFiles, ProxyReport, decide, decide_next,
+    decide_with_canary, decide_with_operations, forecast, retry_after, step_failed,
 };
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;

@@ -22,6 +22,8 @@ pub struct Start {
     pub has_served: bool,
     /// The proxy has been left out of this template once, because no node had room.
     pub has_tried_smaller_pod: bool,
+    /// The path of the launcher, if the broker starts through one.
+    pub launcher: Option<&'static str>,
 }
 
 /// A change of the pod template, and why it is made.
@@ -35,6 +37,7 @@ pub enum Change {
     TrySmallerPod(String),
     /// The smaller pod does not fit either. It gets its proxy back, for example while an autoscaler adds a node.
     RestoreProxy,
+    OmitLauncher(String),
 }
 
 impl Start {
@@ -49,6 +52,9 @@ impl Start {
                 None => self.has_tried_smaller_pod.then_some(Change::RestoreProxy),
             };
         }
+        if let Some(why) = self.launcher_fault(broker, now) {
+            return Some(Change::OmitLauncher(why));
+        }
         // One failed pull or exit does not count, because the kubelet retries it at once.
         let fault = |pod: &Option<Pod>| {
             pod_fault(pod.as_ref().filter(|it| it.is_backing_off())?, None, now)
@@ -61,5 +67,17 @@ impl Start {
                 .filter(|(reason, _)| !self.has_served || *reason == Reason::ImagePullFailed)
                 .map(|(_, why)| Change::OmitProxy(why)),
         }
+    }
+
+    /// The launcher becomes the broker, so a failure is its own only if the runtime names it, or if the
+    /// exit code says that a program could not be run.
+    fn launcher_fault(&self, broker: &Pod, now: DateTime<Utc>) -> Option<String> {
+        let path = self.launcher.filter(|_| broker.is_backing_off())?;
+        let (_, why) = pod_fault(broker, None, now)?;
+        let cannot_run = broker
+            .last_exit
+            .as_ref()
+            .is_some_and(|it| matches!(it.code, 126 | 127));
+        (cannot_run || why.contains(path)).then_some(why)
     }
 }

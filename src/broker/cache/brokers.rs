@@ -34,6 +34,13 @@ pub(in crate::broker) struct Shared {
     workers: Workers,
 }
 
+/// What a standalone broker holds open.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Load {
+    pub connections: u64,
+    pub partitions: u64,
+}
+
 type Listed = Result<Arc<Listing>, Error>;
 
 /// The state of one broker. Async locks are held during a request, so that callers share it.
@@ -44,8 +51,8 @@ pub(in crate::broker) struct BrokerState {
     pub(in crate::broker) partitions: tokio::sync::Mutex<Option<Cached<Partitions>>>,
     pub(in crate::broker) topics: tokio::sync::Mutex<Option<Cached<Listed>>>,
     pub(in crate::broker) groups: Groups,
-    pub(in crate::broker) has_transactions: Mutex<bool>,
-    pub(in crate::broker) connections: tokio::sync::Mutex<Option<Cached<Option<u64>>>>,
+    pub(in crate::broker) proxy: Mutex<Option<admin::ProxyHealth>>,
+    pub(in crate::broker) connections: tokio::sync::Mutex<Option<Cached<Option<Load>>>>,
     pub(in crate::broker) canary: tokio::sync::Mutex<Answers>,
     /// A container id, and the topics in which that container had no leftover records.
     clean: Mutex<(String, BTreeSet<String>)>,

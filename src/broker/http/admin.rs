@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use rivven_fsm::cluster::AbortedRanges;
 use rivven_fsm::retention::Millis;
 use rivven_protocol::MAX_NAME_LEN;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TOPICS_BYTES: usize = 8 * 1024 * 1024;
 /// A dashboard that reports more topics is not trusted.
 const MAX_TOPICS: usize = 50_000;
+/// The proxy reports at most 17.
+const MAX_LOSSES: usize = 32;
 /// The limit for a worker's response, which quotes the last error of each connector.
 const MAX_WORKER_BYTES: usize = 1024 * 1024;
 
@@ -32,7 +35,7 @@ pub(in crate::broker) struct Health {
     pub(in crate::broker) node_id: String,
     /// The broker is the controller leader.
     pub(in crate::broker) leader: bool,
-    pub(in crate::broker) has_transactions: bool,
+    pub(in crate::broker) proxy: Option<ProxyHealth>,
 }
 
 #[derive(Deserialize)]
@@ -43,9 +46,28 @@ struct HealthBody {
     proxy: Option<ProxyHealth>,
 }
 
-#[derive(Deserialize)]
-struct ProxyHealth {
-    transactions: bool,
+/// What the proxy adds to the broker's health.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct ProxyHealth {
+    pub transactions: bool,
+    pub aborted_ranges: Option<AbortedRanges>,
+    pub losses: Vec<String>,
+}
+
+impl ProxyHealth {
+    fn sanitized(mut self) -> Self {
+        self.losses = self
+            .losses
+            .iter()
+            .take(MAX_LOSSES)
+            .map(|it| one_line(it))
+            .collect();
+        if let Some(ranges) = &mut self.aborted_ranges {
+            ranges.topic = ranges.topic.as_deref().map(one_line);
+        }
+        self
+    }
 }
 
 /// With the dashboard on, any unknown path returns 200 with HTML (observed on 0.0.22), so the body
@@ -60,7 +82,7 @@ pub(in crate::broker) async fn health(
         ok: answer.status == StatusCode::OK && body.status == "healthy",
         node_id: one_line(&body.node_id_str),
         leader: body.is_leader,
-        has_transactions: body.proxy.is_some_and(|it| it.transactions),
+        proxy: body.proxy.map(ProxyHealth::sanitized),
     })
 }
 
@@ -367,7 +389,7 @@ mod tests {
         for (status, ok) in [(200, true), (503, false)] {
             let (caller, address) = answering(status, body.len(), body).await;
             let expected = Health {
-                has_transactions: false,
+                proxy: None,
                 ok,
                 node_id: "rivven-x-0".to_owned(),
                 leader: true,

@@ -18,6 +18,8 @@ use crate::broker::token::Token;
 
 /// An unhealthy broker is down only after this time, because all are unhealthy in an election.
 const ELECTION_GRACE: Duration = Duration::from_secs(10);
+/// A proxy forgets its losses when it stops, so it is asked at each poll of the cluster, once a minute.
+const PROXY_TTL: Duration = Duration::from_secs(50);
 /// The maximum number of reported members that do not belong to the cluster.
 const MAX_FOREIGN: usize = 5;
 
@@ -57,7 +59,9 @@ impl Brokers {
         let since = unhealthy.map_or_else(Instant::now, |cached| cached.since);
         let cached = match probe(self, address, container_id, inquiry).await {
             Ok(answer @ Answer::Reported { healthy: true, .. }) => {
-                Cached::answer(container_id, answer, RESPONSE_TTL)
+                let has_proxy = known.proxy.lock().is_some();
+                let ttl = if has_proxy { PROXY_TTL } else { RESPONSE_TTL };
+                Cached::answer(container_id, answer, ttl)
             }
             // An unhealthy broker may recover at any moment.
             Ok(mut answer) => {
@@ -85,9 +89,9 @@ impl Brokers {
         slot.insert(cached).answer.clone()
     }
 
-    /// Returns true if, at the last health check, the proxy had seen a transaction.
-    pub(crate) fn has_transactions(&self, address: &BrokerAddress) -> bool {
-        *self.known(address).has_transactions.lock()
+    /// Returns what the proxy reported at the last health check.
+    pub(crate) fn proxy_health(&self, address: &BrokerAddress) -> Option<admin::ProxyHealth> {
+        self.known(address).proxy.lock().clone()
     }
 
     /// Returns the metadata of all partitions. `ordinal` maps a node id to a broker ordinal.
@@ -160,7 +164,7 @@ async fn probe(
         caller.timed("health", admin::health(caller, address)),
         caller.timed("version", admin::version(caller, address))
     )?;
-    *brokers.known(address).has_transactions.lock() = health.has_transactions;
+    *brokers.known(address).proxy.lock() = health.proxy;
     // The process reports healthy even without a client port (observed on 0.0.22).
     brokers.call(address, container_id, &Ping).await?;
     let mut healthy = health.ok;

@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::broker::cache::brokers::Brokers;
+use crate::broker::cache::brokers::{Brokers, Load};
 use crate::broker::calls::access::BrokerAddress;
 use crate::broker::error::Error;
 use crate::broker::http::admin;
@@ -46,6 +46,7 @@ pub(crate) async fn proxy_status(
 pub(crate) struct FollowerStatus {
     pub recoverable_until: Option<DateTime<Utc>>,
     pub behind_seconds: u32,
+    pub held_back: Option<String>,
     pub error: Option<String>,
     pub diverged: Option<String>,
     pub missed: Option<rivven_fsm::backup::Missed>,
@@ -60,13 +61,13 @@ pub(crate) async fn follower_status(
     get(brokers, address, "progress", "/").await
 }
 
-/// Returns the number of a standalone broker's client connections, at most once per resync.
-pub(crate) async fn connections(
+/// Returns a standalone broker's connections and partitions, at most once per resync.
+pub(crate) async fn load(
     brokers: &Brokers,
     address: &BrokerAddress,
     container_id: &str,
     token: &Token,
-) -> Option<u64> {
+) -> Option<Load> {
     let (known, shared) = (brokers.known(address), &brokers.shared);
     let mut slot = known.connections.lock().await;
     let count = match of(slot.as_ref(), container_id) {
@@ -79,10 +80,14 @@ pub(crate) async fn connections(
                     admin::dashboard(&shared.caller, address, token),
                 )
                 .await;
-            dashboard
-                .ok()
-                .flatten()
-                .and_then(|dashboard| dashboard.active_connections)
+            dashboard.ok().flatten().map(|dashboard| Load {
+                connections: dashboard.active_connections.unwrap_or(0),
+                partitions: dashboard
+                    .topics
+                    .iter()
+                    .map(|it| u64::from(it.partitions))
+                    .sum(),
+            })
         }
         // A broker that has just started has no clients yet.
         None => None,

@@ -79,6 +79,16 @@ impl Claim<'_> {
         self.annotate(names::EMPTY_SINCE, since, done).await
     }
 
+    pub(super) async fn record_aborted(&self, has_aborted: bool) -> StepResult {
+        let has = if has_aborted { "may have" } else { "has no" };
+        let done = format!(
+            "recorded that volume claim {} {has} aborted records",
+            self.name
+        );
+        let value = has_aborted.then(|| "true".to_owned());
+        self.annotate(names::ABORTED_RECORDS, value, done).await
+    }
+
     pub(super) async fn keep(&self) -> StepResult {
         let name = self.name;
         let patch = json!({ "metadata": { "uid": self.uid, "labels": { APPLICATION: null } } });

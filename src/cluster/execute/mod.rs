@@ -11,6 +11,7 @@ mod workload;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::{Move, Object};
+use rivven_fsm::later;
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
@@ -19,7 +20,7 @@ use self::claim::Claim;
 use self::races::ensure_claims_not_deleted;
 use self::workload::Workload;
 use super::observe::ClusterView;
-use super::{moves, rejections};
+use super::{losses, moves, rejections};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::key::ObjectKey;
@@ -153,6 +154,40 @@ async fn run_step(
             let pod = names::pod(key.name, *ordinal);
             resize::resize_pod(executor, view, [key.namespace, &pod, uid]).await
         }
+    }
+}
+
+pub(crate) async fn added_step(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    step: &later::Step,
+) -> StepResult {
+    executor.ensure_leader()?;
+    match step {
+        later::Step::RecordAborted {
+            claim,
+            uid,
+            has_aborted,
+        } => {
+            let claim = Claim {
+                executor,
+                cluster: ObjectKey::of(cluster),
+                name: claim,
+                uid,
+            };
+            claim.record_aborted(*has_aborted).await
+        }
+        later::Step::RecordLosses { losses } => {
+            // With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
+            let annotations = losses::annotations(cluster, losses);
+            let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+            executor.write_metadata(cluster, metadata).await?;
+            Ok(format!("annotation {} updated", names::RECORDS_LOST))
+        }
+        _ => Err(StepError::Internal(format!(
+            "{} is not a step of a cluster",
+            step.name()
+        ))),
     }
 }
 

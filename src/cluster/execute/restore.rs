@@ -8,14 +8,12 @@ use rivven_fsm::cluster::rebuild::Stage;
 use serde_json::json;
 
 use crate::api::RivvenCluster;
+use crate::cluster::losses;
 use crate::cluster::observe::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::{Executor, MANAGER};
 use crate::names;
 use crate::shared::rebuild::{State, recorded};
-
-/// The number of unacknowledged losses that fit into a condition.
-const MAX_LOSSES: usize = 5;
 
 /// Sends the `resourceVersion`, so that a stale cache cannot undo a later stage or miss a pause.
 pub(crate) async fn record_rebuild(
@@ -81,17 +79,9 @@ pub(super) async fn record_restore(
     let mut annotations = json!({ names::CANARY: null });
     let is_rebuild = matches!(view.operations.rebuild.stage, Stage::Rebuilding { .. });
     if let Some(lost) = view.lost.as_ref().filter(|_| is_rebuild) {
-        let earlier = cluster
-            .annotations()
-            .get(names::RECORDS_LOST)
-            .into_iter()
-            .flat_map(|text| text.lines());
-        let losses: Vec<&str> = [lost.as_str()]
-            .into_iter()
-            .chain(earlier.filter(|line| line != lost))
-            .take(MAX_LOSSES)
-            .collect();
-        annotations[names::RECORDS_LOST] = json!(losses.join("\n"));
+        annotations[names::RECORDS_LOST] = json!(losses::with(cluster, std::slice::from_ref(lost)));
+        // On the new volume, the same offsets are other records.
+        annotations[names::LOSSES_SEEN] = json!(null);
         annotations[names::REBUILD_STATE] = json!(
             json!(State {
                 rebuilt_at: Some(view.observation.seen_at),

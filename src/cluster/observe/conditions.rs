@@ -5,7 +5,7 @@ use rivven_fsm::cluster::Observation;
 use rivven_fsm::retention::Enforcement;
 
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::broker::{BrokerAddress, Token, connections};
+use crate::broker::{BrokerAddress, Load, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
@@ -57,29 +57,37 @@ pub(crate) fn not_allowed_in_force(
         .unwrap_or_default()
 }
 
-/// Reports a standalone broker that may refuse connections. It reports only their total, and not the
-/// number for each address.
-pub(crate) async fn connection_limit(
+/// Returns what a running standalone broker holds open.
+pub(crate) async fn load(
     observer: &Observer,
     cluster: &RivvenCluster,
     seen: &Observation,
     broker: Option<(&BrokerAddress, &Token)>,
-) -> Option<String> {
+) -> Option<Load> {
     let (address, token) =
         broker.filter(|_| !seen.capabilities.clustering && seen.is_available(0))?;
-    let key = ObjectKey::of(cluster);
-    let pod = broker_pod(&observer.caches, key, 0)?;
-    let connections = Box::pin(connections(
+    let pod = broker_pod(&observer.caches, ObjectKey::of(cluster), 0)?;
+    let container = pod::container_id(&pod)?;
+    Box::pin(crate::broker::load(
         &observer.brokers,
         address,
-        pod::container_id(&pod)?,
+        container,
         token,
     ))
-    .await?;
-    let limit = accepted_spec(&observer.caches, key)?
+    .await
+}
+
+/// Reports a standalone broker that may refuse connections. It reports only their total, and not the
+/// number for each address.
+pub(crate) fn connection_limit(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    load: Load,
+) -> Option<String> {
+    let limit = accepted_spec(caches, ObjectKey::of(cluster))?
         .config
         .max_connections_per_ip;
-    (connections >= limit.into()).then(|| format!("the broker has {limit} or more connections, and refuses more than config.maxConnectionsPerIp ({limit}) from one address"))
+    (load.connections >= limit.into()).then(|| format!("the broker has {limit} or more connections, and refuses more than config.maxConnectionsPerIp ({limit}) from one address"))
 }
 
 pub(crate) fn kept_records(memory: &Memory, cluster: &RivvenCluster) -> u64 {
@@ -112,17 +120,4 @@ pub(crate) fn incomplete_restore(cluster: &RivvenCluster) -> Option<String> {
     let (_, missed) = restored.split_once(names::WITHOUT)?;
     // Users can write the annotation.
     Some(format!("the restored backup lacks {missed:.1024}"))
-}
-
-/// Returns what the rebuilds since the last acknowledgement could not restore, the newest first.
-pub(crate) fn losses(cluster: &RivvenCluster) -> Vec<String> {
-    let text = cluster
-        .annotations()
-        .get(names::RECORDS_LOST)
-        .map_or("", String::as_str);
-    // Users can write the annotation, and a condition's message has at most 32 KiB.
-    text[..text.floor_char_boundary(24 << 10)]
-        .lines()
-        .map(str::to_owned)
-        .collect()
 }

@@ -72,9 +72,14 @@ pub(super) fn render_desired(
             if stored.history.needs_repair {
                 kept.trimmer_image = Some(image.to_owned());
             }
-            // An older proxy lacks what the newer template asks of it.
-            if kept.generation > in_force.generation && kept.proxy_image.is_some() {
-                kept.proxy_image = Some(image.to_owned());
+            // An older image lacks what the newer template asks of it.
+            if kept.generation > in_force.generation {
+                for old in [&mut kept.proxy_image, &mut kept.check_image]
+                    .into_iter()
+                    .flatten()
+                {
+                    image.clone_into(old);
+                }
             }
         }
         kept

@@ -97,6 +97,7 @@ impl History {
             check_image: None,
             omitted_because: None,
             has_tried_smaller_pod: false,
+            omits_launcher: false,
         };
         let is_standalone = |revision: &Revision| {
             revision.spec.replicas == 1 && !revision.capabilities().clustering
@@ -152,6 +153,7 @@ impl History {
             let mut kept = with(generation);
             kept.omitted_because.clone_from(&accepted.omitted_because);
             kept.has_tried_smaller_pod = accepted.has_tried_smaller_pod;
+            kept.omits_launcher = accepted.omits_launcher;
             if revision.needs_check() {
                 kept.check_image.clone_from(&accepted.check_image);
             }

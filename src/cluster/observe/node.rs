@@ -10,6 +10,7 @@ use rivven_fsm::cluster::{Broker, Claim, FailedNode, Pod};
 use super::stored::Stored;
 use crate::errors::in_words;
 use crate::k8s::pod;
+use crate::k8s::pod_spec::HOSTNAME_LABEL;
 use crate::k8s::redact::sanitize;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
@@ -49,39 +50,51 @@ pub(super) async fn observe(
     }
     let claim = broker.claim.as_ref().filter(|it| it.bound && !it.deleting);
     let named = recorded(stored.cluster).retained;
-    match read(&observer.reader.client, name, claim, &named).await {
+    let cached = claim.and_then(|it| observer.caches.claims.get(stored.key.namespace, &it.name));
+    let selected = cached.and_then(|it| it.annotations().get(pod::SELECTED_NODE).cloned());
+    match read(&observer.reader.client, name, selected, claim, &named).await {
         Ok(node) => rebuild.failed_node = node,
         // The node may have returned meanwhile, so the delay begins again.
-        Err(error) => rebuild.unreadable_node = Some(sanitize(&in_words(&error), &[])),
+        Err(error) => rebuild.unreadable_node = Some(sanitize(&error, &[])),
     }
 }
 
 async fn read(
     client: &Client,
     of_pod: Option<String>,
+    selected: Option<String>,
     claim: Option<&Claim>,
     named: &[String],
-) -> kube::Result<Option<FailedNode>> {
+) -> Result<Option<FailedNode>, String> {
+    let unreadable = |error: kube::Error| in_words(&error);
     let volume = match claim.and_then(|it| it.volume.as_ref()) {
-        Some(name) => {
-            Api::<PersistentVolume>::all(client.clone())
-                .get_opt(name)
-                .await?
-        }
+        Some(name) => Api::<PersistentVolume>::all(client.clone())
+            .get_opt(name)
+            .await
+            .map_err(unreadable)?,
         None => None,
     };
     let local = volume.as_ref().and_then(only_node);
-    let Some(name) = of_pod.or(local.map(|(_, value)| value.to_owned())) else {
+    let known = of_pod.or(selected.filter(|_| local.is_some()));
+    let Some(name) = known.clone().or(local.map(|(_, value)| value.to_owned())) else {
         return Ok(None);
     };
     // A node's label need not be its name, and a node that has just returned lacks its driver's labels.
     let api = Api::<Node>::all(client.clone());
-    let mut nodes = Vec::from_iter(api.get_opt(&name).await?);
+    let mut nodes = Vec::from_iter(api.get_opt(&name).await.map_err(unreadable)?);
     if let Some((label, value)) = local.filter(|(label, _)| *label != NAME_FIELD) {
         nodes.extend(
             api.list(&ListParams::default().labels(&format!("{label}={value}")))
-                .await?,
+                .await
+                .map_err(unreadable)?,
         );
+        // Only the kubelet's own label is on every node from the start.
+        if nodes.is_empty() && known.is_none() && label != HOSTNAME_LABEL {
+            return Err(format!(
+                "no node has the label {label}={value}, and the volume claim does not name its node; if that node is gone for good, annotate the claim with {}=NODE",
+                pod::SELECTED_NODE
+            ));
+        }
     }
     if nodes.iter().any(reports) {
         return Ok(None);

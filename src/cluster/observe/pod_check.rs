@@ -106,10 +106,16 @@ pub(super) async fn observe(
             let image = requested.optional_image(*it);
             image.is_some() && (is_refused || image != accepted.optional_image(*it))
         };
-        let optional = [Optional::Trimmer, Optional::Check, Optional::Proxy]
-            .into_iter()
-            .filter(is_new)
-            .collect();
+        let optional = [
+            Optional::Trimmer,
+            Optional::Check,
+            Optional::Proxy,
+            Optional::Launcher,
+        ]
+        .into_iter()
+        .filter(|it| *it != Optional::Proxy || !stored.has_aborted_records)
+        .filter(is_new)
+        .collect();
         if let Some(omitted) = fewest_to_omit(observer, stored, &input, &requested, optional).await
         {
             requested = requested.without(&omitted, why);
@@ -137,8 +143,10 @@ pub(super) async fn observe(
         check.dry_run = DryRun::Passed;
     }
     if check.dry_run == DryRun::Passed && !observer.reader.plan_only {
-        // The pod can start without a proxy that nobody asked for.
-        let pods = [accepted, &requested].map(|it| it.without(&[Optional::Proxy], "").pod(&input));
+        // The pod can start without a proxy that nobody asked for, and without the launcher.
+        let optional = [Optional::Launcher, Optional::Proxy];
+        let optional = &optional[..if stored.has_aborted_records { 1 } else { 2 }];
+        let pods = [accepted, &requested].map(|it| it.without(optional, "").pod(&input));
         checked.desired = job(observer, key, &input, pods, &check, checked.live.as_ref()).await;
     }
     let progress = pod_check::progress(observer, key, &mut checked.desired, checked.live.as_ref());

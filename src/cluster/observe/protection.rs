@@ -1,15 +1,17 @@
 //! Observes the check of a single broker's volume, and the proxy that works around its faults.
 
-use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_fsm::cluster::{Answer, Findings, Observation};
-use serde::Deserialize;
+use rivven_fsm::Reason;
+use rivven_fsm::cluster::diagnosis::{Health, diagnose};
+use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
 use serde_json::Value;
 
 use super::desired::restart_command;
 use super::history::History;
-use super::revision::Revision;
+use super::revision::{Optional, Revision};
+use super::stored::has_aborted_records;
 use crate::api::RivvenCluster;
+use crate::broker::Load;
 use crate::broker::capabilities::proxy_knows_protocol;
 use crate::cluster::render::Generation;
 use crate::k8s::key::ObjectKey;
@@ -18,14 +20,7 @@ use crate::k8s::{metadata, pod};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
-
-/// The termination message of `rivven-wal-trimmer check`.
-#[derive(Default, Deserialize)]
-struct CheckResult {
-    repaired: Option<String>,
-    damaged: Option<String>,
-    failed: Option<String>,
-}
+use crate::shared::volume_check::{self, CheckResult, Files};
 
 /// `set` is the live StatefulSet.
 pub(crate) fn observe(
@@ -33,8 +28,24 @@ pub(crate) fn observe(
     cluster: &RivvenCluster,
     seen: &Observation,
     set: Option<&Value>,
+    load: Load,
 ) -> Findings {
     let (key, mut findings) = (ObjectKey::of(cluster), Findings::default());
+    let accepted = set.and_then(|set| History::of(set).accepted);
+    findings.has_aborted_records = has_aborted_records(&observer.caches, key);
+    let proxy_is_default = accepted
+        .as_ref()
+        .is_some_and(|it| it.optional_image(Optional::Proxy).is_some());
+    let is_kept_out = |it| {
+        matches!(
+            diagnose(it, seen.seen_at),
+            Health::Faulty(Reason::Unschedulable | Reason::PodRefused, _)
+        )
+    };
+    let has_fault = seen.broker(0).is_some_and(is_kept_out)
+        || broker_pod(&observer.caches, key, 0)
+            .is_some_and(|it| pod::container_facts(&it, names::PROXY_CONTAINER).is_backing_off());
+    findings.waits_for_proxy = findings.has_aborted_records && proxy_is_default && has_fault;
     let is_standalone = !seen.capabilities.clustering;
     let Some(live) = is_standalone
         .then(|| broker_pod(&observer.caches, key, 0))
@@ -42,7 +53,10 @@ pub(crate) fn observe(
     else {
         return findings;
     };
-    add_check_result(&mut findings, cluster, &live);
+    let result = volume_check::result(&live).unwrap_or_default();
+    let holds_files = accepted.as_ref().filter(|it| it.needs_check());
+    findings.open_files = holds_files.map(|it| open_files(it, seen, result.files.as_ref(), load));
+    add_check_result(&mut findings, cluster, result);
     let has_workarounds = live.annotations().contains_key(names::WORKAROUNDS);
     if let Some(Answer::Reported { version, .. }) = seen.broker(0).map(|it| &it.answer)
         && has_workarounds
@@ -54,27 +68,54 @@ pub(crate) fn observe(
     }
     let has_check = pod::container_status(&live, names::CHECK_CONTAINER).is_some();
     if !(has_workarounds && has_check)
-        && let Some(accepted) = set.and_then(|set| History::of(set).accepted)
+        && let Some(accepted) = accepted
     {
         add_omissions(&mut findings, observer, key, &accepted);
     }
     findings
 }
 
-fn add_check_result(findings: &mut Findings, cluster: &RivvenCluster, live: &Pod) -> Option<()> {
-    let end = pod::container_status(live, names::CHECK_CONTAINER)?
-        .state
-        .as_ref()?
-        .terminated
-        .as_ref();
-    // The kubelet loses the message if the container is removed, which says nothing about the check.
-    let message = end.filter(|end| end.exit_code == 0)?.message.as_ref()?;
-    let result = serde_json::from_str(message).unwrap_or_else(|_| CheckResult {
-        failed: Some("its result cannot be read".to_owned()),
-        ..CheckResult::default()
-    });
+fn open_files(
+    accepted: &Revision,
+    seen: &Observation,
+    counted: Option<&Files>,
+    load: Load,
+) -> OpenFiles {
+    let segment_bytes = u64::try_from(accepted.spec.config.log_segment_bytes).unwrap_or(0);
+    // Each partition has one segment that is not full.
+    let when_full = seen.storage_bytes / segment_bytes.max(1) + load.partitions;
+    let mut files = OpenFiles::default();
+    files.limit = counted.map(|it| it.limit);
+    files.segments = counted.map_or(0, |it| it.segments).max(when_full);
+    files.connections = load.connections;
+    files.closed = counted.and_then(Files::describe_closed);
+    files.not_raised = if !accepted.has_known_entry_point() {
+        Some(
+            "the operator raises that limit only for the published image with version 0.0.22"
+                .to_owned(),
+        )
+    } else if accepted.optional_image(Optional::Launcher).is_none() {
+        let why = accepted
+            .omitted_because
+            .as_ref()
+            .map(|why| format!(" ({why})"));
+        Some(format!(
+            "its pod lacks the launcher that raises that limit{}, until it is restarted",
+            why.unwrap_or_default()
+        ))
+    } else {
+        None
+    };
+    files
+}
+
+fn add_check_result(
+    findings: &mut Findings,
+    cluster: &RivvenCluster,
+    result: CheckResult,
+) -> Option<()> {
     // The time makes a second repair of the same kind a new Event.
-    let at = pod::time(end?.finished_at.as_ref()?).format("%Y-%m-%d %H:%M:%S UTC");
+    let at = result.at.format("%Y-%m-%d %H:%M:%S UTC");
     findings.volume_repaired = result
         .repaired
         .map(|what| format!("the check at {at}: {}", sanitize(&what, &[])));

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::api::common::is_false;
 use crate::api::reach::Reach;
 use crate::api::{AuthMechanism, RivvenClusterSpec};
-use crate::broker::capabilities::may_need_workarounds;
+use crate::broker::capabilities::{may_need_workarounds, proxy_knows_protocol};
 use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render::{self, Generation};
 use crate::k8s::compare;
@@ -68,6 +68,9 @@ pub struct Revision {
     /// The proxy was left out once, because no node had room for the pod.
     #[serde(rename = "triedSmallerPod", default, skip_serializing_if = "is_false")]
     pub(super) has_tried_smaller_pod: bool,
+    /// The launcher kept the pod from starting.
+    #[serde(rename = "omitsLauncher", default, skip_serializing_if = "is_false")]
+    pub(super) omits_launcher: bool,
 }
 
 /// The containers that a broker can start without, the most important one first.
@@ -76,6 +79,7 @@ pub(super) enum Optional {
     Trimmer,
     Check,
     Proxy,
+    Launcher,
 }
 
 impl Revision {
@@ -120,6 +124,25 @@ impl Revision {
         self.needs_trimmer() && may_need_workarounds(self.spec.release())
     }
 
+    /// Returns true for the published image of 0.0.22, also from a mirror that keeps its path. The entry
+    /// point of any other image, or of a tag that moves, may do more than run the broker.
+    pub(super) fn has_known_entry_point(&self) -> bool {
+        let path = self.spec.image.split_once("/hupe1980/rivvend");
+        path.is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with([':', '@']))
+            && proxy_knows_protocol(self.spec.release())
+    }
+
+    fn launches(&self, generation: Generation) -> bool {
+        generation >= Generation::LAUNCHED && self.has_known_entry_point() && !self.omits_launcher
+    }
+
+    /// Returns true if the pod has a proxy that hides aborted records.
+    pub(super) fn hides_aborted_records(&self) -> bool {
+        self.generation >= Generation::PROTECTED
+            && self.proxy_image.is_some()
+            && self.spec.proxy_can_protect(self.capabilities())
+    }
+
     /// Returns the image of a container that the pod has although the spec does not ask for it. A spec
     /// asks for the trimmer by saying how large it is.
     pub(super) fn optional_image(&self, container: Optional) -> Option<&String> {
@@ -129,6 +152,10 @@ impl Revision {
                 .as_ref()
                 .filter(|_| self.spec.trimmer_resources().is_none()),
             Optional::Check => self.check_image.as_ref(),
+            Optional::Launcher => self
+                .check_image
+                .as_ref()
+                .filter(|_| self.launches(self.generation)),
             Optional::Proxy => self
                 .proxy_image
                 .as_ref()
@@ -146,6 +173,7 @@ impl Revision {
             match container {
                 Optional::Trimmer => smaller.trimmer_image = None,
                 Optional::Check => smaller.check_image = None,
+                Optional::Launcher => smaller.omits_launcher = true,
                 Optional::Proxy => smaller.proxy_image = None,
             }
             smaller.omitted_because = Some(why.to_owned());
@@ -194,6 +222,7 @@ impl Revision {
             proxy_image: (self.has_proxy() || self.has_default_proxy()).then(|| image.to_owned()),
             check_image: self.needs_check().then(|| image.to_owned()),
             trimmer_image: self.needs_trimmer().then(|| image.to_owned()),
+            omits_launcher: false,
             ..self.clone()
         }
     }
@@ -283,6 +312,9 @@ impl Revision {
             && generation >= Generation::CHECKED
         {
             render::trimmer::add_check(&mut pod, &self.spec, image);
+            if generation >= Generation::LAUNCHED {
+                render::trimmer::count_files(&mut pod, self.launches(generation));
+            }
         }
         pod
     }

@@ -61,6 +61,8 @@ pub(super) struct Stored<'a> {
     pub(super) rebuild: Stage,
     /// Why `requested` has a larger `storage.size` than the spec.
     pub(super) kept_size: Option<String>,
+    /// Without its proxy, the broker may show aborted records.
+    pub(super) has_aborted_records: bool,
 }
 
 pub(super) async fn read_stored<'a>(
@@ -90,6 +92,7 @@ pub(super) async fn read_stored<'a>(
         || history_from_config_map(&observer.caches, key, map.as_ref(), rebuild),
         History::of,
     );
+    let has_aborted_records = has_aborted_records(&observer.caches, key);
     if history
         .accepted
         .as_ref()
@@ -104,8 +107,12 @@ pub(super) async fn read_stored<'a>(
         history.needs_repair = pod::facts(&live).is_killed_at_start()
             && !history.accepted.as_ref().is_some_and(is_newest);
         if let Some(set) = &stateful_set {
-            failed_start::adapt(&mut history, set, &live, now);
+            failed_start::adapt(&mut history, set, &live, has_aborted_records, now);
         }
+    }
+    let hides = |it: &Option<Revision>| it.as_ref().is_some_and(Revision::hides_aborted_records);
+    if has_aborted_records && hides(&history.accepted) && !hides(&history.proven) {
+        history.is_proven_broken = true;
     }
     let recorded = cluster.annotations().get(names::MOVES);
     let mut requested = history.requested(cluster);
@@ -149,6 +156,7 @@ pub(super) async fn read_stored<'a>(
         requested,
         rebuild,
         kept_size,
+        has_aborted_records,
         keeps_storage_class: keeps_storage_class(&observer.caches, cluster, own),
         is_first_pod,
         has_history: history.proven.is_some() || has_history(&observer.caches, cluster),
@@ -161,6 +169,11 @@ pub(super) async fn read_stored<'a>(
         moves: recorded.map(|text| moves::parse(text)).unwrap_or_default(),
         live_set,
     })
+}
+
+pub(super) fn has_aborted_records(caches: &Caches, key: ObjectKey<'_>) -> bool {
+    let claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
+    claim.is_some_and(|it| it.annotations().contains_key(names::ABORTED_RECORDS))
 }
 
 /// Volumes cannot shrink, and that must not hold back the rest of a reverted commit.

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The risk of lacking each generation after the first. `None`: not worth a restart of its own.
-const RISKS: [Option<&str>; 6] = [
+const RISKS: [Option<&str>; 7] = [
     Some(
         "acknowledged records can be lost when a broker is killed (SIGKILL, out of memory, lost node)",
     ),
@@ -21,6 +21,9 @@ const RISKS: [Option<&str>; 6] = [
     Some("after a power cut, the broker can hide acknowledged records and reuse their offsets"),
     Some(
         "idempotent and transactional producers can lose acknowledged records, and consumer groups can hang",
+    ),
+    Some(
+        "the broker can run out of open files and then start without a topic, and readers and backups fall behind under load",
     ),
 ];
 
@@ -44,6 +47,8 @@ impl Generation {
     pub(crate) const CHECKED: Self = Self(6);
     /// The proxy runs by default, and works around the faults that the published clients meet.
     pub(crate) const PROTECTED: Self = Self(7);
+    /// A launcher raises the broker's limit of open files, and the proxy sees the names of the segments.
+    pub(crate) const LAUNCHED: Self = Self(8);
     /// The generation of a new cluster.
     #[allow(clippy::cast_possible_truncation, reason = "a handful")]
     pub const NEWEST: Self = Self(1 + RISKS.len() as u32);

@@ -21,6 +21,8 @@ const CERTIFICATE_DIR: &str = "/etc/rivven-tls";
 const CLIENT_CA_DIR: &str = "/etc/rivven-client-ca";
 const ACCESS_DIR: &str = "/etc/rivven-access";
 const DATA_DIR: &str = "/var/lib/rivven-proxy";
+/// The mount path of the broker's whole volume.
+const VOLUME_DIR: &str = "/var/lib/rivven";
 const STATE_DIR: &str = "/run/rivven-proxy";
 
 /// Adds the proxy to a pod. The kubelet keeps the mounted Secrets up to date, so certificates are
@@ -50,12 +52,21 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     if has_workarounds(generation, input) {
         pod.annotate(names::WORKAROUNDS, "true");
         // Its journal of aborted transactions must live as long as their records. No topic begins with a dot.
-        args.push(format!("--data-dir={DATA_DIR}"));
+        let mut data_dir = DATA_DIR.to_owned();
+        if generation >= Generation::LAUNCHED {
+            // It looks for the folders of topics beside its own.
+            push(
+                &mut proxy.volume_mounts,
+                volume::read_only("data", VOLUME_DIR),
+            );
+            data_dir = format!("{VOLUME_DIR}/.proxy");
+        }
+        args.push(format!("--data-dir={data_dir}"));
         push(
             &mut proxy.volume_mounts,
             VolumeMount {
                 sub_path: Some(".proxy".into()),
-                ..volume::mount("data", DATA_DIR)
+                ..volume::mount("data", &data_dir)
             },
         );
     }

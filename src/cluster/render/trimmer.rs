@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, ResourceRequirements, VolumeMount};
+use k8s_openapi::api::core::v1::{
+    Container, EmptyDirVolumeSource, ResourceRequirements, Volume, VolumeMount,
+};
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
@@ -15,6 +17,10 @@ use crate::names;
 use crate::shared::archive_job::RESULT;
 
 const WAL_DIR: &str = "/wal";
+const LAUNCHER_DIR: &str = "/rivven-launcher";
+pub(crate) const LAUNCHER: &str = "/rivven-launcher/launcher";
+/// The entry point of the published image.
+const BROKER: &str = "/app";
 
 /// Adds the container to a pod template. It comes last and is no init container, so that the broker
 /// starts even if this image cannot be pulled. It mounts only the log's folder, and no records.
@@ -43,6 +49,30 @@ pub(crate) fn add_check(pod: &mut Template, spec: &RivvenClusterSpec, image: &st
         ..program(names::CHECK_CONTAINER, &pod.main, spec, image)
     };
     push(&mut pod.spec.init_containers, check);
+}
+
+/// Makes the check compare the segments with the limit of open files. `launches`: it also copies its
+/// program to the broker's container, which starts through it.
+pub(crate) fn count_files(pod: &mut Template, launches: bool) {
+    let Some(check) = pod.spec.init_containers.iter_mut().flatten().next() else {
+        return;
+    };
+    push(&mut check.env, container::env("RIVVEN_COUNT_FILES", "true"));
+    if launches {
+        push(&mut check.env, container::env("RIVVEN_LAUNCHER", LAUNCHER));
+        push(
+            &mut check.volume_mounts,
+            volume::mount("launcher", LAUNCHER_DIR),
+        );
+        // In memory, the copy would count against the small limit of the check.
+        let folder = Volume {
+            name: "launcher".into(),
+            empty_dir: Some(EmptyDirVolumeSource::default()),
+            ..Default::default()
+        };
+        pod.mount(LAUNCHER_DIR, folder);
+        pod.main.command = Some([LAUNCHER, "launch", BROKER].map(str::to_owned).into());
+    }
 }
 
 fn program(name: &str, broker: &Container, spec: &RivvenClusterSpec, image: &str) -> Container {

@@ -89,7 +89,20 @@ impl Executor {
     ) where
         K: Resource<DynamicType = ()>,
     {
-        let warning = event(EventType::Warning, reason.as_str(), action, note);
+        self.warning_event_with_code(object, action, reason.as_str(), note)
+            .await;
+    }
+
+    pub(crate) async fn warning_event_with_code<K>(
+        &self,
+        object: &K,
+        action: &'static str,
+        reason: &'static str,
+        note: String,
+    ) where
+        K: Resource<DynamicType = ()>,
+    {
+        let warning = event(EventType::Warning, reason, action, note);
         self.emit(object, None, warning).await;
     }
 

@@ -149,6 +149,32 @@ pub(crate) fn new_conditions<S>(
     conditions(decision, before, generation, &kubernetes_time(now))
 }
 
+/// Returns the conditions of a decision's additions. Each keeps its time while its status stays.
+pub(crate) fn added_conditions(
+    object: &impl CommonStatus,
+    added: Vec<rivven_fsm::later::Condition>,
+    now: DateTime<Utc>,
+) -> impl Iterator<Item = Condition> {
+    added.into_iter().map(move |it| {
+        let (kind, status) = (it.kind.as_str(), it.status.as_str());
+        let before = object
+            .conditions()
+            .iter()
+            .find(|it| it.type_ == kind && it.status == status);
+        Condition {
+            type_: kind.to_owned(),
+            status: status.to_owned(),
+            reason: it.reason.as_str().to_owned(),
+            message: it.message,
+            observed_generation: object.meta().generation,
+            last_transition_time: before.map_or_else(
+                || kubernetes_time(now),
+                |it| it.last_transition_time.clone(),
+            ),
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

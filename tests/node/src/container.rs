@@ -93,8 +93,12 @@ impl Container {
         let (spec, settings) = (&self.spec, &sandbox.node.settings);
         let words = [&spec.command, &spec.args].map(|it| it.as_deref().unwrap_or_default());
         let mut words = words.concat().into_iter();
+        let mut mounts = Mounts::new(spec, sandbox.volumes().await?)?;
         let program = if spec.image.as_ref() == Some(&settings.broker_image) {
-            settings.broker.clone()
+            mounts.add("/app", settings.broker.clone());
+            let name = spec.command.as_ref().and_then(|_| words.next());
+            let program = mounts.moved(name.as_deref().unwrap_or("/app"));
+            PathBuf::from(program.context("a command outside the mounts")?)
         } else if spec.image.as_ref() == Some(&settings.operator_image) {
             let name = words.next().context("no command")?;
             settings.programs.join(name.trim_start_matches('/'))
@@ -102,7 +106,6 @@ impl Container {
             let (broker, operator) = (&settings.broker_image, &settings.operator_image);
             bail!("this node runs only the images {broker} and {operator}");
         };
-        let mut mounts = Mounts::new(spec, sandbox.volumes().await?)?;
         let message = self.file(sandbox, "message");
         fs::write(&message, "")?;
         mounts.add("/dev/termination-log", message);

@@ -152,7 +152,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The volume of cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup'
+          summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its backup, or has unreadable records'
           description: 'The condition RecordsLost names what may be missing. No record expires until you acknowledge it.'
           runbook_url: 'docs/on-call.md#records-are-lost'
       - alert: RivvenSpecRefused
@@ -289,6 +289,15 @@ groups:
         annotations:
           summary: 'The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without a protection'
           description: 'Acknowledged records can be lost. The condition VolumeChecked or ClientsProtected says why.'
+          runbook_url: 'docs/on-call.md#something-is-not-ready'
+      - alert: RivvenBrokerNearLimit
+        expr: 'max by (namespace, name, reason) (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"}) == 1'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} nears or exceeds a limit: {{ $labels.reason }}'
+          description: 'The condition FilesAvailable or TransactionsAvailable says what to do.'
           runbook_url: 'docs/on-call.md#something-is-not-ready'
       - alert: RivvenRestartAdvised
         expr: 'max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"}) == 1'

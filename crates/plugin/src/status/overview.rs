@@ -293,9 +293,9 @@ fn why(object: &Value) -> Why {
 
 /// Whether a condition has its healthy status. `None`: the phase covers it, or its type is unknown.
 fn is_as_it_should_be(kind: &str, status: &str) -> Option<bool> {
-    let mut all = ConditionType::ALL.iter();
-    let known = all.find(|known| known.as_str() == kind && **known != ConditionType::Ready)?;
-    Some(known.calm()?.as_str() == status)
+    let mut all = rivven_fsm::later::all_condition_types();
+    let known = all.find(|known| known.name == kind && kind != ConditionType::Ready.as_str())?;
+    Some(known.calm?.as_str() == status)
 }
 
 /// The conditions that need attention, except those with the same reason as `reported`.

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use super::limits::{OpenFiles, ProxyReport};
 use crate::access::report_cluster;
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
+use crate::later::Additions;
 use crate::reason::{Cause, Reason};
 use crate::retention::{Enforcement, report_holds, report_kept};
 use crate::warning::{Warning, mention};
@@ -43,6 +45,14 @@ pub struct Findings {
     pub clients_unprotected: Option<String>,
     /// A client has begun a transaction.
     pub has_transactions: bool,
+    /// The claim of the volume says that it may have aborted records.
+    pub has_aborted_records: bool,
+    /// The pod would start without its proxy, were it not for these records.
+    pub waits_for_proxy: bool,
+    /// `None`: no proxy answers.
+    pub proxy: Option<ProxyReport>,
+    /// `None`: the broker has no pod, or is not known to keep its segments open.
+    pub open_files: Option<OpenFiles>,
 }
 
 /// Reports the parts of an accepted spec that are not in force, or that may be a mistake.
@@ -111,6 +121,18 @@ fn mention_unused_claims(
 }
 
 impl Findings {
+    /// Decides the conditions and steps that a [`Decision`] cannot hold.
+    pub fn additions(&self, observed: &Observation) -> Additions {
+        let mut additions = Additions::default();
+        if let Some(files) = &self.open_files {
+            files.add_to(&mut additions);
+        }
+        if let Some(proxy) = &self.proxy {
+            proxy.add_to(&mut additions, observed, self.has_aborted_records);
+        }
+        additions
+    }
+
     pub(super) fn report(
         &self,
         mut decision: Decision<Step>,
@@ -129,6 +151,10 @@ impl Findings {
         if let Some(interval) = self.poll_interval {
             decision = decision.look_again_in(interval);
         }
+        if self.proxy.is_some() {
+            // No watch reports a transaction or a loss.
+            decision = decision.look_again_in(Duration::from_mins(1));
+        }
         if rebuild.backup_problem.is_some() {
             // A change of a backup does not trigger its cluster.
             decision = Warning::REBUILD_IMPOSSIBLE
@@ -138,7 +164,7 @@ impl Findings {
         decision = Warning::REBUILD_INCOMPLETE.report(decision, &rebuild.shortfalls);
         decision = Warning::RESTORE_INCOMPLETE
             .report_prominently(decision, self.incomplete_restore.as_deref());
-        let lost = "records may be missing since a rebuild, and none expire until you acknowledge that; see the condition RecordsLost";
+        let lost = "records may be missing, and none expire until you acknowledge that; see the condition RecordsLost";
         decision = Warning::RECORDS_LOST.report_as_reason(decision, lost, &self.lost_in_rebuilds);
         decision = self.report_protection(decision);
         decision = report_cluster(decision, self.is_audited, &self.access_problems);
@@ -189,7 +215,20 @@ impl Findings {
                 Warning::VOLUME_UNCHECKED.report_as_reason(decision, risk, &all)
             }
         };
-        if self.has_transactions {
+        if self
+            .open_files
+            .as_ref()
+            .is_some_and(|it| it.closed.is_some())
+        {
+            mention(
+                &mut decision,
+                "topics are missing; see the condition FilesAvailable",
+            );
+        }
+        if self.waits_for_proxy {
+            decision.message.push_str("; the broker does not start without its proxy, which hides the aborted records on its volume; to show them to all readers instead, set sidecars.proxyDisabled");
+        }
+        if self.has_transactions || self.has_aborted_records {
             let limits = "clients use transactions: a restore or rebuild can bring back a part of a committed one, an open one holds back sinks and backups, and aborted records appear if the broker runs without its proxy";
             decision = Warning::TRANSACTIONS.report(decision, &[limits.to_owned()]);
         }

@@ -10,6 +10,7 @@ mod conditions;
 mod findings;
 pub mod forecast;
 mod fullness;
+mod limits;
 mod operations;
 mod outages;
 mod parts;
@@ -32,6 +33,7 @@ use crate::phase::{Kind, Phase};
 use crate::reason::Reason;
 use crate::window::Window;
 pub use findings::Findings;
+pub use limits::{AbortedRanges, OpenFiles, ProxyReport};
 pub use parts::{PARTS, Part, PartRule, Plans};
 pub use phases::{PHASES, PhaseRule, Reasons};
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use rivven_e2e::commands::{blocks, on_call};
-use rivven_e2e::{Place, variable, wait};
+use rivven_e2e::{Place, broker, variable, wait};
 use rivven_operator::api::{Phase, RivvenBackup};
 use serde_json::json;
 use tokio::process::Command;
@@ -55,6 +55,9 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
         .cluster("x", json!({ "imagePullPolicy": "Never" }))
         .await?;
     place.as_wanted("x").await?;
+    let (soft, hard) = broker::file_limits(&place, "rivven-x-0").await?;
+    println!("the broker may open {soft} files");
+    ensure!(soft == hard, "the launcher has left the limit at {soft}");
     let before = place.pods("x").await?;
     place.change("x", json!({ "version": "0.0.23" })).await?;
     reported(&place, "ImageCheckFailed").await?;
@@ -68,6 +71,8 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
         )
         .await?;
     place.restarted("x", &before).await?;
+    // The entry point of this image is not known, so it has the node's limit.
+    ensure!(broker::file_limits(&place, "rivven-x-0").await?.0 == 1024);
     ensure!(place.records("rivven-x-0", "orders").await? == ["meanwhile"]);
     place.done().await
 }

@@ -1,0 +1,131 @@
+//! Warns of the limits of a single broker and its proxy, and keeps what the proxy would forget.
+
+use crate::cluster::facts::Observation;
+use crate::later::{Additions, ConditionType, Reason, Step};
+
+/// What containerd 2 allows. It is assumed for a pod whose limit no check has reported.
+const USUAL_FILE_LIMIT: u64 = 1024;
+
+/// The files of a broker that holds two for each segment.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct OpenFiles {
+    pub limit: Option<u64>,
+    /// The segments at the start of the pod, or those of a full volume if that has more.
+    pub segments: u64,
+    pub connections: u64,
+    /// The topics that the broker runs without.
+    pub closed: Option<String>,
+    /// Why no launcher has raised the limit.
+    pub not_raised: Option<String>,
+}
+
+/// What the proxy reports about transactions and losses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProxyReport {
+    pub has_transactions: bool,
+    /// `None`: the proxy is too old to count them.
+    pub aborted: Option<AbortedRanges>,
+    /// The losses that were never recorded on the cluster.
+    pub new_losses: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[non_exhaustive]
+pub struct AbortedRanges {
+    pub count: u64,
+    pub limit: u64,
+    /// The topic with the most.
+    pub topic: Option<String>,
+}
+
+impl OpenFiles {
+    /// The messages have no count, so that the status does not change with each segment.
+    pub(super) fn add_to(&self, additions: &mut Additions) {
+        let limit = self.limit.unwrap_or(USUAL_FILE_LIMIT);
+        let may = if self.limit.is_some() {
+            "only"
+        } else {
+            "perhaps only"
+        };
+        let why = self.not_raised.as_ref().map(|why| format!("; {why}"));
+        let limited = format!("the broker may open {may} {limit} files");
+        let (reason, finding) = match &self.closed {
+            Some(topics) => (
+                Reason::TopicsNotOpened,
+                format!("{limited}, so it runs without {topics}"),
+            ),
+            None if self
+                .segments
+                .saturating_mul(2)
+                .saturating_add(self.connections)
+                > limit / 2 =>
+            {
+                (
+                    Reason::FileLimitLow,
+                    format!(
+                        "{limited}, and can need more than half of them: two for each segment, and one for each connection"
+                    ),
+                )
+            }
+            None => return,
+        };
+        additions.warn(
+            ConditionType::FilesAvailable,
+            reason,
+            &(finding + &why.unwrap_or_default()),
+        );
+    }
+}
+
+impl ProxyReport {
+    /// `is_marked`: the volume's claim says that it may have aborted records.
+    pub(super) fn add_to(
+        &self,
+        additions: &mut Additions,
+        observed: &Observation,
+        is_marked: bool,
+    ) {
+        if let Some(AbortedRanges {
+            count,
+            limit,
+            topic,
+        }) = &self.aborted
+            && *count >= (limit / 2).max(1)
+        {
+            let most = topic
+                .as_ref()
+                .map(|topic| format!(", most of them in topic {topic}"));
+            let finding = format!(
+                "the proxy remembers at least half of its {limit} ranges of aborted records{}",
+                most.unwrap_or_default()
+            );
+            additions.warn(
+                ConditionType::TransactionsAvailable,
+                Reason::ManyAbortedRecords,
+                &finding,
+            );
+        }
+        if !observed.finalizer || observed.paused || observed.deletion.is_some() {
+            return;
+        }
+        // Any transaction counts, because it may abort just before the pod dies. An older proxy forgets
+        // its transactions when it restarts, so it never clears the mark.
+        let has_aborted =
+            self.has_transactions || self.aborted.as_ref().map_or(is_marked, |it| it.count > 0);
+        if let Some(claim) = observed.broker(0).and_then(|it| it.claim.as_ref())
+            && has_aborted != is_marked
+        {
+            additions.steps.push(Step::RecordAborted {
+                claim: claim.name.clone(),
+                uid: claim.uid.clone(),
+                has_aborted,
+            });
+        }
+        if !self.new_losses.is_empty() {
+            let losses = self.new_losses.clone();
+            additions.steps.push(Step::RecordLosses { losses });
+        }
+    }
+}

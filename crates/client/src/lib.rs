@@ -17,5 +17,5 @@ pub use connection::Connection;
 pub use error::{Class, Denied, RateLimited, Refused};
 pub use login::Login;
 pub use reader::Reader;
-pub use requests::{COMMITS_PER_FLUSH, Client, Transport, UNEXPECTED};
+pub use requests::{COMMITS_PER_FLUSH, Client, END_OF_GAP, Transport, UNEXPECTED};
 pub use topic::Partition;

@@ -2,19 +2,19 @@
 
 use std::ops::Range;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rivven_protocol::MessageData;
 
 use crate::error::Refused;
-use crate::requests::{Client, Transport};
+use crate::requests::{Client, PROBE, Transport};
 use crate::topic::Partition;
 
 /// The most records of one request.
 const PAGE: usize = 1000;
-/// The records to request when looking for any. Transaction markers count, but are not returned.
-const PROBE: usize = 100;
 /// The number of offsets that are tried one by one before a gap is searched.
-const NEAR: u64 = 100;
+const NEAR: u64 = 1000;
+/// So many are tried one by one where time is no guide, which takes some minutes.
+const FAR: u64 = 1_000_000;
 /// After this many records that the broker cannot send, the partition counts as unreadable.
 const MAX_TOO_LARGE: usize = 100;
 /// Later than any record: the year 2248, in milliseconds.
@@ -97,7 +97,7 @@ impl Reader {
     async fn pass_gap(&mut self, client: &mut Client<impl Transport>) -> Result<()> {
         let (at, next) = (self.rest.start, self.end_of_gap(client).await?);
         self.rest.end = client.bounds(&self.partition).await?.end.min(self.rest.end);
-        if !self.is_readable(client, at).await? {
+        if client.first_offset(&self.partition, at).await?.is_none() {
             self.rest.start = next.min(self.rest.end).max(at);
             self.unreadable += self.rest.start - at;
         }
@@ -107,54 +107,72 @@ impl Reader {
     /// The next offset at which the broker returns records. It never reads beyond a segment, so it
     /// returns nothing where the last records of one are gone, as after a compaction.
     async fn end_of_gap(&self, client: &mut Client<impl Transport>) -> Result<u64> {
-        let end = self.rest.end;
-        let far = end.min(self.rest.start + NEAR);
-        for offset in self.rest.start + 1..far {
-            if self.is_readable(client, offset).await? {
-                return Ok(offset);
-            }
+        let Range { start, end } = self.rest;
+        let proven = client.end_of_gap(&self.partition, start).await?;
+        if let Some(next) = proven.filter(|next| *next > start) {
+            return Ok(next);
         }
-        if far == end {
-            return Ok(end);
+        let far = end.min(start + NEAR);
+        let near = self.first_readable(client, start + 1..far).await?;
+        if near.is_some() || far == end {
+            return Ok(near.unwrap_or(end));
         }
-        let by_time = self.next_by_time(client).await.or_else(|error| {
+        let by_time = match self.next_by_time(client).await {
             // The broker refuses to search a segment with a damaged record.
-            error.downcast::<Refused>().map(|_| None)
-        })?;
-        // Aborted records are no gap: probes could miss a committed one between them.
-        if by_time.is_some_and(|offset| offset < far) {
-            return Ok(far);
-        }
-        let mut readable = by_time.filter(|offset| *offset < end);
-        // Time does not find records of the same millisecond, or after the clock was set back.
-        let steps = || {
-            (0..u64::BITS)
-                .map(|power| 1 << power)
-                .filter(|step| *step <= end - far)
+            Err(error) if error.is::<Refused>() => None,
+            found => Some(found?.map_or(end, |offset| offset.min(end))),
         };
-        let mut probes: Vec<_> = steps()
-            .flat_map(|step| [far + step - 1, end - step])
-            .collect();
-        probes.sort_unstable();
-        for offset in probes {
-            if readable.is_none() && self.is_readable(client, offset).await? {
-                readable = Some(offset);
+        match by_time {
+            // Aborted records are no gap, and a committed one can be between them.
+            Some(next) if next <= far => return Ok(far),
+            Some(next) if !self.has_hidden_record(client, far..next).await? => return Ok(next),
+            _ => {}
+        }
+        let tried = far..end.min(far + FAR);
+        let found = self.first_readable(client, tried.clone()).await?;
+        ensure!(
+            found.is_some() || tried.end == end,
+            Refused(format!(
+                "{} has no record at the offsets {start}..{}, and its timestamps do not show where the next one is: read it through a current rivven-proxy, which finds it in the broker's files",
+                self.partition, tried.end
+            ))
+        );
+        Ok(found.unwrap_or(end))
+    }
+
+    async fn first_readable(
+        &self,
+        client: &mut Client<impl Transport>,
+        offsets: Range<u64>,
+    ) -> Result<Option<u64>> {
+        for offset in offsets {
+            if client
+                .first_offset(&self.partition, offset)
+                .await?
+                .is_some()
+            {
+                return Ok(Some(offset));
             }
         }
-        let Some(mut readable) = readable else {
-            return Ok(end);
-        };
-        // Its segment begins between the two.
-        let mut silent = far - 1;
-        while readable - silent > 1 {
-            let middle = silent.midpoint(readable);
-            if self.is_readable(client, middle).await? {
-                readable = middle;
-            } else {
-                silent = middle;
+        Ok(None)
+    }
+
+    /// Whether probes find a record that time did not, as after the clock was set back.
+    async fn has_hidden_record(
+        &self,
+        client: &mut Client<impl Transport>,
+        gap: Range<u64>,
+    ) -> Result<bool> {
+        let steps = (0..u64::BITS).map(|power| 1 << power);
+        for step in steps.take_while(|step| *step <= gap.end - gap.start) {
+            for offset in [gap.end - step, gap.start + step - 1] {
+                let first = client.first_offset(&self.partition, offset).await?;
+                if first.is_some_and(|first| first < gap.end) {
+                    return Ok(true);
+                }
             }
         }
-        Ok(readable)
+        Ok(false)
     }
 
     /// Finds the next record by bisecting time, which unlike probes cannot miss a short segment.
@@ -169,13 +187,6 @@ impl Reader {
             time = early.midpoint(late);
         }
         Ok(found)
-    }
-
-    async fn is_readable(&self, client: &mut Client<impl Transport>, offset: u64) -> Result<bool> {
-        match client.consume(&self.partition, offset, PROBE).await {
-            Err(error) if Refused::is_too_large(&error) => Ok(true),
-            page => Ok(!page?.is_empty()),
-        }
     }
 }
 
@@ -246,10 +257,14 @@ mod tests {
                 vec![vec![(0, 2)], vec![(777_777, 4)], vec![(far, 6)]],
                 vec![777_777, far],
             ),
-            // Time does not help.
+            // The clock was set back, and no probe hits the segment in the middle.
             (
-                vec![vec![(0, 2)], vec![(far - 5, 2), (far, 2)]],
-                vec![far - 5, far],
+                vec![
+                    vec![(0, 90)],
+                    vec![(7777, 2)],
+                    vec![(19_995, 4), (20_000, 4)],
+                ],
+                vec![7777, 19_995, 20_000],
             ),
             (vec![one_committed.collect()], vec![1700]),
         ] {
@@ -262,5 +277,15 @@ mod tests {
             }
             assert_eq!(offsets, expected);
         }
+    }
+
+    #[tokio::test]
+    async fn a_gap_that_cannot_be_proven_empty_is_not_passed() {
+        let (topic, end) = ("t".to_owned(), 1 << 40);
+        let mut client = Client::new(Log(vec![vec![(0, 90)], vec![(end - 1, 2)]], end));
+        let mut reader = Reader::new(Partition { topic, index: 0 }, 1..end, None);
+        let error = reader.next(&mut client, 1).await.unwrap_err();
+        assert!(error.to_string().contains("timestamps do not show"));
+        assert_eq!(reader.rest, 1..end);
     }
 }

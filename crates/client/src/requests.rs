@@ -13,6 +13,11 @@ pub const COMMITS_PER_FLUSH: usize = 50;
 /// The error for a response of the wrong type.
 pub const UNEXPECTED: &str =
     "the broker sent an unexpected response: use a supported broker version";
+/// An isolation level that asks our proxy where a gap ends. It answers with `OffsetBounds`, between which
+/// it has proven that the client gets no record. A broker or an earlier proxy returns an empty page.
+pub const END_OF_GAP: u8 = u8::MAX;
+/// The records to request when looking for any. Transaction markers count, but are not returned.
+pub(crate) const PROBE: usize = 100;
 
 /// Chooses the connection for a request, and decides whether to retry it.
 pub trait Transport {
@@ -120,6 +125,31 @@ impl<T: Transport> Client<T> {
                 Err(error) if count > 1 && Refused::is_too_large(&error) => count /= 2,
                 other => return other.and_then(|_| bail!(UNEXPECTED)),
             }
+        }
+    }
+
+    /// The offset of the first record that a read at `offset` returns, or that is too large for it.
+    pub async fn first_offset(&mut self, of: &Partition, offset: u64) -> Result<Option<u64>> {
+        match self.consume(of, offset, PROBE).await {
+            Err(error) if Refused::is_too_large(&error) => Ok(Some(offset)),
+            page => Ok(page?.first().map(|record| record.offset)),
+        }
+    }
+
+    /// Where a gap ends, if a proxy knows it.
+    pub(crate) async fn end_of_gap(&mut self, of: &Partition, offset: u64) -> Result<Option<u64>> {
+        let request = Request::Consume {
+            topic: of.topic.clone(),
+            partition: of.index,
+            offset,
+            max_messages: 0,
+            isolation_level: Some(END_OF_GAP),
+            max_wait_ms: None,
+        };
+        match self.request(Some(of), request).await {
+            Ok(Response::OffsetBounds { latest, .. }) => Ok(Some(latest)),
+            Err(error) if !error.is::<Refused>() => Err(error),
+            _ => Ok(None),
         }
     }
 

@@ -35,6 +35,11 @@ impl Budget {
         Self::new(32 << 20, 256 << 10)
     }
 
+    /// For the decoded requests of one client that wait for something.
+    pub(crate) fn of_client() -> Self {
+        Self::new(8 << 20, 4 << 10)
+    }
+
     fn new(bytes: u32, small: usize) -> Self {
         let free = Arc::new(Semaphore::new(bytes as usize));
         Self { free, bytes, small }

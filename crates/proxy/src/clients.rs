@@ -29,6 +29,8 @@ const MAX_HANDSHAKES: usize = 512;
 /// Connections of applications that have none to the broker.
 pub(crate) const MAX_IDLE: usize = 4096;
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a client that does not close can delay the exit.
+const LINGER_AT_EXIT: Duration = Duration::from_millis(200);
 
 pub(crate) struct ClientPort {
     pub(crate) broker: SocketAddrV4,
@@ -139,12 +141,16 @@ impl ClientPort {
             let result = tokio::select! {
                 biased;
                 revoked = identity.watch_revocation() => revoked,
-                ended = session.serve(broker, needs_workarounds) => ended,
+                ended = session.serve(broker, needs_workarounds, self.shutdown.register()) => ended,
                 () = running.overdue() => return Ok(()),
             };
             if result.is_err() {
                 session.close().await;
                 return result;
+            }
+            if self.shutdown.has_begun() {
+                let _ = timeout(LINGER_AT_EXIT, session.close()).await;
+                return Ok(());
             }
             drop((running, lease));
             let mut slot = self.idle.lock().take(client);

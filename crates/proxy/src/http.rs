@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use rivven_broker_client::access;
 use rivven_listener::Slots;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -169,7 +169,7 @@ impl HttpPort {
         let (mut head, body) = self.get("/health").await?.into_parts();
         let mut text = String::from_utf8(body.collect().await?.to_bytes().into())?;
         if let Ok(mut health @ Value::Object(_)) = serde_json::from_str(&text) {
-            health["proxy"] = json!({"transactions": workarounds.has_transactions()});
+            health["proxy"] = workarounds.health();
             text = health.to_string();
             head.headers.remove(CONTENT_LENGTH);
         }

@@ -165,8 +165,9 @@ async fn serve(
         Arc::new(gate)
     });
     let inspects = arguments.inspect || gate.is_some();
-    let load = || Workarounds::new(options, &arguments.state_dir, arguments.broker).map(Arc::new);
-    let workarounds = inspects.then(load).transpose()?;
+    let shutdown = Shutdown::default();
+    let load = || Workarounds::new(options, &arguments.state_dir, arguments.broker, &shutdown);
+    let workarounds = inspects.then(load).transpose()?.map(Arc::new);
     if let Some(workarounds) = &workarounds {
         watchers.spawn(workarounds.clone().maintain());
     }
@@ -179,7 +180,6 @@ async fn serve(
         )
     };
     let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
-    let shutdown = Shutdown::default();
     let clients = Arc::new(ClientPort {
         broker: arguments.broker,
         addresses: Addresses::new(arguments.max_connections_per_ip),

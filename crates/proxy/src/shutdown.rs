@@ -1,4 +1,6 @@
 //! Lets connections deliver the broker's last answers before the process exits.
+//!
+//! A broker that stops waits for its open connections, so they end as soon as no request is under way.
 
 use std::time::Duration;
 
@@ -20,6 +22,10 @@ impl Shutdown {
         Running(self.0.subscribe())
     }
 
+    pub(crate) fn has_begun(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Waits for all registered connections.
     pub(crate) async fn drain(&self) {
         self.0.send_replace(true);
@@ -28,16 +34,21 @@ impl Shutdown {
 }
 
 impl Running {
+    /// Returns when the process wants to exit.
+    pub(crate) async fn ends(&mut self) {
+        let _ = self.0.wait_for(|draining| *draining).await;
+    }
+
     /// Returns when the process wants to exit, and only a stalled client can still be connected.
     pub(crate) async fn overdue(&mut self) {
-        let _ = self.0.wait_for(|draining| *draining).await;
+        self.ends().await;
         tokio::time::sleep(BROKER_DRAIN + STALL_TIMEOUT).await;
     }
 
     /// Runs `work`, with a timeout that only starts when the process wants to exit.
     pub(crate) async fn unless_stalled<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let stalled = async {
-            let _ = self.0.wait_for(|draining| *draining).await;
+            self.ends().await;
             tokio::time::sleep(STALL_TIMEOUT).await;
         };
         tokio::select! {

@@ -19,6 +19,8 @@ pub(super) const TAIL: usize = 32;
 /// The bytes of numbers and lengths in a request without records. Each can cost a decoder some
 /// fifty bytes, and the protocol library checks the length of a list only after building it.
 const MAX_VALUES: usize = 256 * 1024;
+/// The size of a string or list, which one length in a frame can stand for.
+const BYTES_PER_VALUE: usize = 24;
 
 // Requests are numbered by their position in `Request`.
 const PUBLISH: u32 = 4;
@@ -201,8 +203,16 @@ impl Publish {
     }
 }
 
-/// Decodes a whole frame without records. Also returns the number of bytes read.
-pub(super) fn request(frame: &[u8]) -> Result<(Request, usize)> {
+pub(super) struct Decoded {
+    pub(super) request: Request,
+    /// The bytes that were read.
+    pub(super) length: usize,
+    /// About the bytes that the request takes now.
+    pub(super) memory: usize,
+}
+
+/// Decodes a whole frame without records.
+pub(super) fn request(frame: &[u8]) -> Result<Decoded> {
     let mut decoder = postcard::Deserializer::from_flavor(Counted {
         bytes: Slice::new(frame.get(HEADER..).unwrap_or_default()),
         values: 0,
@@ -215,7 +225,12 @@ pub(super) fn request(frame: &[u8]) -> Result<(Request, usize)> {
     );
     let request = request?;
     request.validate()?;
-    Ok((request, frame.len() - unread))
+    let length = frame.len() - unread;
+    Ok(Decoded {
+        request,
+        length,
+        memory: length + values * BYTES_PER_VALUE,
+    })
 }
 
 /// Input that ends after [`MAX_VALUES`].

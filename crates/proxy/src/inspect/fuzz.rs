@@ -48,7 +48,11 @@ fn as_proxy(frame: &[u8], mut piece: impl FnMut() -> usize) -> Result<(Reading, 
     let mut publish = match decode::head(up_to(HEAD))? {
         Head::Publish(publish) => publish,
         Head::Other => {
-            let (request, end) = decode::request(frame)?;
+            let decode::Decoded {
+                request,
+                length: end,
+                ..
+            } = decode::request(frame)?;
             return Ok((Reading::Other(request.to_bytes()?), end));
         }
         Head::Unknown => bail!("unknown"),

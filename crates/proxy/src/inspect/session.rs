@@ -12,7 +12,7 @@ use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
 use tokio::time::sleep;
 
 use super::answers;
-use super::decode::{self, HEAD, Head};
+use super::decode::{self, Decoded, HEAD, Head};
 use super::publish::{Publishing, check_end};
 use super::shared::{Inspector, Outcome};
 use super::topics::{self, reserved_name};
@@ -20,6 +20,7 @@ use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
 use crate::budget::in_time;
 use crate::frames::{self, Frames, LENGTH, Stream, error};
 use crate::metrics::Counter;
+use crate::shutdown::Running;
 use crate::upstream::Upstream;
 use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds};
 
@@ -89,7 +90,8 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(())
     }
 
-    /// Serves requests until one side closes, which is an [`io::Error`], or an application is idle.
+    /// Serves requests until one side closes, which is an [`io::Error`], an application is idle, or
+    /// the broker stops.
     ///
     /// The broker closes idle connections, and the published `Client` never reconnects. So an
     /// application's connection outlasts the one to the broker, and goes on after [`Self::wake`].
@@ -97,16 +99,21 @@ impl<'a, S: Stream> Session<'a, S> {
         &mut self,
         mut broker: Upstream,
         needs_workarounds: bool,
+        mut running: Running,
     ) -> Result<()> {
         self.workarounds = needs_workarounds.then_some(&self.inspector.workarounds);
         loop {
             let may_reconnect = needs_workarounds && self.peer == Peer::Application;
-            if may_reconnect && self.pending.is_none() {
+            if self.pending.is_none() {
                 tokio::select! {
                     biased;
-                    _ = broker.frames.read() => return Ok(()),
+                    () = running.ends() => return Ok(()),
+                    _ = broker.frames.read() => {
+                        ensure!(may_reconnect, io::Error::from(io::ErrorKind::ConnectionAborted));
+                        return Ok(());
+                    }
                     woken = self.client.wait() => woken?,
-                    () = sleep(IDLE) => return Ok(()),
+                    () = sleep(IDLE), if may_reconnect => return Ok(()),
                 }
             }
             let size = broker.while_open(self.next()).await?;
@@ -208,7 +215,7 @@ impl<'a, S: Stream> Session<'a, S> {
             Ok(Head::Unknown) => return Ok(unknown()),
             Err(reason) => return Ok(Outcome::Invalid(reason)),
         };
-        Ok(match self.decode() {
+        Ok(match self.decode().map(|decoded| decoded.request) {
             Ok(Request::Ping) => Outcome::Answer(Response::Pong),
             Ok(Request::Handshake {
                 protocol_version, ..
@@ -231,8 +238,10 @@ impl<'a, S: Stream> Session<'a, S> {
         }
         let reserved = inspector.requests.reserve(size).await?;
         in_time(self.client.fill_all()).await?;
-        let request = match self.decode() {
-            Ok(request) => request,
+        let Decoded {
+            request, memory, ..
+        } = match self.decode() {
+            Ok(decoded) => decoded,
             Err(reason) => return Ok(Outcome::Invalid(reason)),
         };
         if let Some(answer) = self.identity.log_in(&request).await? {
@@ -241,11 +250,16 @@ impl<'a, S: Stream> Session<'a, S> {
         let plan = match self.plan(request) {
             Ok(Plan::Workaround(request)) => {
                 self.client.discard();
+                // While it waits, it counts for its own client only.
+                drop(reserved);
                 let client = self.identity.caller().name_or_address();
-                let answer =
-                    inspector
-                        .workarounds
-                        .answer(*request, client, &mut self.assignment, broker);
+                let answer = inspector.workarounds.answer(
+                    *request,
+                    memory,
+                    client,
+                    &mut self.assignment,
+                    broker,
+                );
                 return Ok(Outcome::Answer(Box::pin(answer).await?));
             }
             Ok(Plan::Consume(fetch)) => return self.consume(fetch, broker).await,
@@ -356,13 +370,13 @@ impl<'a, S: Stream> Session<'a, S> {
         })
     }
 
-    fn decode(&mut self) -> Result<Request> {
-        let (request, length) = decode::request(self.client.buffered())?;
-        check_end(self.identity, &self.client, length)?;
-        if let Request::Handshake { client_id, .. } = &request {
+    fn decode(&mut self) -> Result<Decoded> {
+        let decoded = decode::request(self.client.buffered())?;
+        check_end(self.identity, &self.client, decoded.length)?;
+        if let Request::Handshake { client_id, .. } = &decoded.request {
             self.peer = Peer::named(client_id);
         }
-        Ok(request)
+        Ok(decoded)
     }
 
     async fn deliver(&mut self, page: Page, broker: &mut Upstream) -> Result<usize> {

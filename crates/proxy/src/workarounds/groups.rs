@@ -16,17 +16,18 @@ use tokio::time::sleep;
 
 use super::table::Table;
 use crate::frames::error;
+use crate::shutdown::Shutdown;
 use crate::upstream::Upstream;
 
 /// The published clients wait 30 seconds for an answer.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 const PACE: Duration = Duration::from_millis(250);
 
-#[derive(Default)]
 pub(super) struct Groups {
     /// Locked during a request, so that a repeated join cannot undo the leader's assignment.
     groups: Table<String, Group>,
     hasher: RandomState,
+    shutdown: Shutdown,
 }
 
 /// What the leader was told at its last join.
@@ -52,6 +53,19 @@ struct Member {
 pub(crate) struct Assignment(Option<Box<(Member, Response)>>);
 
 impl Groups {
+    pub(super) fn new(shutdown: Shutdown) -> Self {
+        Self {
+            groups: Table::default(),
+            hasher: RandomState::new(),
+            shutdown,
+        }
+    }
+
+    /// A member that waits would prolong the broker's stop.
+    fn may_wait(&self, started: Instant) -> bool {
+        started.elapsed() < MAX_WAIT && !self.shutdown.has_begun()
+    }
+
     pub(super) async fn join(
         &self,
         mut request: Request,
@@ -112,7 +126,7 @@ impl Groups {
                 group.leader.clone_from(leader_id);
                 group.members = members.iter().map(|it| self.hasher.hash_one(it)).collect();
             }
-            if given == leader_id || started.elapsed() > MAX_WAIT {
+            if given == leader_id || !self.may_wait(started) {
                 return Ok(answer);
             }
             if let Request::JoinGroup { member_id, .. } = &mut request {
@@ -147,7 +161,7 @@ impl Groups {
             return Ok(fetched.1);
         }
         if assignments.is_empty() {
-            return member.wait_for_partitions(broker).await;
+            return self.wait_for_partitions(&member, broker).await;
         }
         let group = Some(self.groups.lock(group_id.clone()).await);
         // The broker lets anybody but the leader wait, which must not hold up the group.
@@ -157,6 +171,23 @@ impl Groups {
             group.is_assigned = matches!(answer, Response::SyncGroupResult { .. });
         }
         Ok(answer)
+    }
+
+    async fn wait_for_partitions(
+        &self,
+        member: &Member,
+        broker: &mut Upstream,
+    ) -> Result<Response> {
+        let started = Instant::now();
+        while self.may_wait(started) {
+            if let Some(answer) = member.partitions(broker).await? {
+                return Ok(answer);
+            }
+            sleep(PACE).await;
+        }
+        Ok(error(
+            "SYNC_GROUP_FAILED: REBALANCE_TIMEOUT: the group's leader has not assigned the partitions: let every member poll more often, and join again",
+        ))
     }
 }
 
@@ -178,18 +209,5 @@ impl Member {
             assignments: Vec::new(),
         };
         broker.insist(&sync).await.map(Some)
-    }
-
-    async fn wait_for_partitions(&self, broker: &mut Upstream) -> Result<Response> {
-        let started = Instant::now();
-        while started.elapsed() < MAX_WAIT {
-            if let Some(answer) = self.partitions(broker).await? {
-                return Ok(answer);
-            }
-            sleep(PACE).await;
-        }
-        Ok(error(
-            "SYNC_GROUP_FAILED: REBALANCE_TIMEOUT: the group's leader has not assigned the partitions: let every member poll more often, and join again",
-        ))
     }
 }

@@ -30,24 +30,30 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Returns the epoch of a new instance. Proxy and broker each forget theirs at a restart.
+    /// Takes the epoch from the journal, unless one is known.
+    pub(super) fn recall(&mut self, journaled: impl FnOnce() -> Option<u16>) {
+        self.epoch = self.epoch.or_else(journaled);
+    }
+
+    /// Returns the epoch of a new instance. The broker forgets its own at a restart.
     pub(super) fn renew(&mut self, of_broker: u16) -> u16 {
         let own = self.epoch.map_or(0, |epoch| epoch.wrapping_add(1));
         self.forget_requests();
         *self.epoch.insert(own.max(of_broker))
     }
 
-    /// Refuses an instance that a newer one has replaced.
-    pub(super) fn fence(&mut self, epoch: u16) -> Result<(), Response> {
+    /// Refuses an instance that a newer one has replaced. Returns whether this one replaces another.
+    pub(super) fn fence(&mut self, epoch: u16) -> Result<bool, Response> {
         if let Some(current) = self.epoch.filter(|current| *current > epoch) {
             return Err(error(format!(
                 "PRODUCER_FENCED: an instance with epoch {current} has replaced this one with {epoch}: stop it, or create a new producer"
             )));
         }
-        if self.epoch.replace(epoch) != Some(epoch) {
+        let before = self.epoch.replace(epoch);
+        if before != Some(epoch) {
             self.forget_requests();
         }
-        Ok(())
+        Ok(before.is_some_and(|before| before < epoch))
     }
 
     pub(super) fn find(&self, request: u128) -> Option<Position> {

@@ -3,27 +3,38 @@
 //! Fault: if a page exceeds 10 MiB, the broker answers with an error each time. So the proxy asks
 //! again for fewer records.
 //!
-//! Bound: pages stream through, except those that may have uncommitted records, which share a [`Budget`].
+//! It also serves a waiting poll to its end before it stops. So it gets a long poll in short parts.
+//!
+//! Bound: pages stream through, except those that may have unsynced or uncommitted records, which share
+//! a [`Budget`].
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use rivven_broker_client::{Partition, Refused};
+use rivven_broker_client::{END_OF_GAP, Partition, Refused};
 use rivven_protocol::{Request, Response};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use super::gaps::Gaps;
+use super::gaps::{Gaps, Next};
 use super::peer::Peer;
-use super::transactions::{Filtered, Transactions};
+use super::records::{self, Filtered};
+use super::settings::Settings;
+use super::transactions::Transactions;
 use super::unsynced::Unsynced;
 use crate::budget::{Budget, Reserved};
 use crate::frames::error;
+use crate::shutdown::Shutdown;
 use crate::upstream::{Start, Upstream};
 
 // The broker's own limits.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 const MAX_RECORDS: u32 = 10_000;
 const TOO_LARGE: &str = "INTERNAL_ERROR: response send failed";
+/// How long a waiting poll can prolong the broker's stop.
+const POLL_MILLIS: u64 = 500;
+/// The records of a page that only serves to pass aborted ones.
+const SEARCHED_RECORDS: u32 = 100;
 
 pub(crate) struct Fetch {
     pub(crate) partition: Partition,
@@ -43,102 +54,190 @@ pub(crate) enum Page {
 }
 
 pub(super) struct Reads {
-    gaps: Gaps,
+    pub(super) gaps: Gaps,
     pages: Budget,
     pub(super) unsynced: Unsynced,
+    shutdown: Shutdown,
+}
+
+/// One `Consume` of a client, on its way through several of the broker.
+pub(super) struct Reading<'a> {
+    pub(super) reads: &'a Reads,
+    pub(super) settings: &'a Settings,
+    pub(super) transactions: &'a Transactions,
+    pub(super) fetch: &'a Fetch,
+    pub(super) broker: &'a mut Upstream,
+    /// The client may see no record between its own offset and this one.
+    pub(super) offset: u64,
 }
 
 impl Reads {
-    pub(super) fn new() -> Self {
+    /// `data` is the broker's data directory.
+    pub(super) fn new(data: Option<PathBuf>, shutdown: Shutdown) -> Self {
         Self {
-            gaps: Gaps::default(),
+            gaps: Gaps::new(data),
             unsynced: Unsynced::default(),
             pages: Budget::in_proxy(),
+            shutdown,
         }
     }
+}
 
-    pub(super) async fn read(
-        &self,
-        fetch: &Fetch,
-        transactions: &Transactions,
-        broker: &mut Upstream,
-    ) -> Result<Page> {
-        let Fetch {
-            partition,
-            peer,
-            isolation_level,
-            ..
-        } = fetch;
-        let (mut offset, mut count) = (fetch.offset, fetch.count.min(MAX_RECORDS));
+impl Reading<'_> {
+    pub(super) async fn answer(mut self) -> Result<Page> {
+        let fetch = self.fetch;
+        if fetch.isolation_level != Some(END_OF_GAP) {
+            let count = fetch.count.min(MAX_RECORDS);
+            let passes_gaps = fetch.peer == Peer::Application && count > 0;
+            let page = self.next_page(count, passes_gaps).await?;
+            let messages = Vec::new();
+            return Ok(page.unwrap_or(Page::Answer(Response::Messages { messages })));
+        }
+        match self.next_page(SEARCHED_RECORDS, true).await? {
+            Some(Page::Answer(Response::Error { message })) if message.starts_with(TOO_LARGE) => {}
+            Some(refusal @ Page::Answer(_)) => return Ok(refusal),
+            _ => self.broker.frames.skip().await?,
+        }
+        Ok(Page::Answer(Response::OffsetBounds {
+            earliest: fetch.offset,
+            latest: self.offset,
+        }))
+    }
+
+    /// `None`: there is no record for the client now.
+    async fn next_page(&mut self, mut count: u32, passes_gaps: bool) -> Result<Option<Page>> {
+        let (reads, fetch) = (self.reads, self.fetch);
+        let partition = &fetch.partition;
         let deadline = Instant::now() + fetch.wait.min(MAX_WAIT);
+        let next_wait = || {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let millis = u64::try_from(left.as_millis()).unwrap_or(POLL_MILLIS);
+            if reads.shutdown.has_begun() {
+                0
+            } else {
+                millis.min(POLL_MILLIS)
+            }
+        };
         let mut awaited = None;
         loop {
-            let wait = deadline.saturating_duration_since(Instant::now());
+            let (millis, asked) = (next_wait(), Instant::now());
             let request = Request::Consume {
                 topic: partition.topic.clone(),
                 partition: partition.index,
-                offset,
+                offset: self.offset,
                 max_messages: count,
-                isolation_level: *isolation_level,
-                max_wait_ms: Some(wait.as_millis().try_into()?),
+                isolation_level: fetch.isolation_level,
+                max_wait_ms: Some(millis),
             };
             let share = awaited.take();
-            match broker.start(&request, fetch.correlation).await? {
-                Start::Records(_) => {}
-                Start::Whole(Response::Messages { .. })
-                    if *peer == Peer::Application && count > 0 =>
-                {
-                    match self.gaps.pass(partition, offset, broker).await {
-                        Ok(Some(next)) => offset = next,
-                        Ok(None) => break,
-                        Err(failure) => {
-                            return Ok(Page::Answer(error(failure.downcast::<Refused>()?.0)));
+            let first = match self.broker.start(&request, fetch.correlation).await? {
+                Start::Records(first) => first,
+                Start::Whole(Response::Messages { .. }) => {
+                    // The broker does not wait where it finds a marker.
+                    let has_waited = asked.elapsed() >= Duration::from_millis(millis);
+                    let mut end = self.offset;
+                    if passes_gaps {
+                        let gap = reads.gaps.pass(partition, end, self.settings, self.broker);
+                        match gap.await {
+                            Ok(Next::Record(next)) => {
+                                self.offset = next;
+                                continue;
+                            }
+                            Ok(Next::End(of_partition)) => end = of_partition,
+                            Err(failure) => {
+                                let refusal = error(failure.downcast::<Refused>()?.0);
+                                return Ok(Some(Page::Answer(refusal)));
+                            }
                         }
                     }
-                    continue;
+                    if has_waited && next_wait() > 0 {
+                        continue;
+                    }
+                    self.offset = end;
+                    return Ok(None);
                 }
                 Start::Whole(Response::Error { message }) if message == TOO_LARGE => {
                     if count <= 1 {
-                        return Ok(Page::Answer(error(format!(
-                            "{TOO_LARGE}: the record at offset {offset} of {partition} is too large for the broker to send: continue after it"
-                        ))));
+                        return Ok(Some(Page::Answer(error(format!(
+                            "{TOO_LARGE}: the record at offset {} of {partition} is too large for the broker to send: continue after it",
+                            self.offset
+                        )))));
                     }
                     count = count.div_ceil(4);
                     continue;
                 }
-                Start::Whole(answer) => return Ok(Page::Answer(answer)),
-            }
-            let size = broker.frames.remaining();
-            let Some(share) = share.or_else(|| broker.share.try_reserve(size)) else {
+                Start::Whole(answer) => return Ok(Some(Page::Answer(answer))),
+            };
+            let size = self.broker.frames.remaining();
+            let Some(share) = share.or_else(|| self.broker.share.try_reserve(size)) else {
                 // The broker would keep the page in memory during the wait.
-                broker.frames.skip().await?;
-                awaited = Some(broker.share.reserve(size).await?);
+                self.broker.frames.skip().await?;
+                awaited = Some(self.broker.share.reserve(size).await?);
                 continue;
             };
-            self.unsynced.wait(partition).await;
-            if !peer.reads_committed(*isolation_level)
-                || transactions.all_committed(partition, offset).await
-            {
-                return Ok(Page::Started(share));
+            if !self.needs_filter(first) {
+                return Ok(Some(Page::Started(share)));
             }
-            let reserved = self.pages.reserve(size).await?;
-            let filtered = transactions.filter(partition, broker.frames.take().await?)?;
-            match filtered {
-                Filtered::Committed(frame) => return Ok(Page::Frame(frame, reserved)),
-                Filtered::Aborted { next } if next <= offset => break,
-                Filtered::Aborted { next } => {
-                    offset = self.gaps.pass_aborted(partition, fetch.offset..next).await;
+            let reserved = match reads.pages.try_reserve(size) {
+                Some(reserved) => reserved,
+                // Small pages need no budget, so a stalled client holds up no other.
+                None if count > 1 => {
+                    self.broker.frames.skip().await?;
+                    count = count.div_ceil(4);
+                    continue;
                 }
-                Filtered::Open { at } => {
+                None => reads.pages.reserve(size).await?,
+            };
+            match self.filter(first).await? {
+                Filtered::Frame(frame) => return Ok(Some(Page::Frame(frame, reserved))),
+                Filtered::Hidden { next } if next <= self.offset => return Ok(None),
+                Filtered::Hidden { next } => {
+                    self.offset = reads.gaps.pass_aborted(partition, fetch.offset..next).await;
+                }
+                Filtered::BeyondEnd { first } => {
                     drop((share, reserved));
-                    let ended = transactions.ended(partition, at);
-                    if wait.is_zero() || timeout_at(deadline, ended).await.is_err() {
-                        break;
+                    let ended = || self.transactions.ended(partition, first);
+                    loop {
+                        match next_wait() {
+                            0 => return Ok(None),
+                            millis
+                                if timeout(Duration::from_millis(millis), ended())
+                                    .await
+                                    .is_ok() =>
+                            {
+                                break;
+                            }
+                            _ => {}
+                        }
                     }
                 }
             }
         }
-        let messages = Vec::new();
-        Ok(Page::Answer(Response::Messages { messages }))
+    }
+
+    fn reads_committed(&self) -> bool {
+        self.fetch.peer.reads_committed(self.fetch.isolation_level)
+    }
+
+    /// Call this after the page has started to arrive, so that it covers all records of the page.
+    fn needs_filter(&self, first: u64) -> bool {
+        let partition = &self.fetch.partition;
+        self.reads.unsynced.has_writes(partition)
+            || self.reads_committed() && !self.transactions.all_committed(partition, first)
+    }
+
+    /// Reads the page that has started, and removes what is not synced or not committed.
+    async fn filter(&mut self, first: u64) -> Result<Filtered> {
+        let (unsynced, partition) = (&self.reads.unsynced, &self.fetch.partition);
+        let frame = self.broker.frames.take().await?;
+        let newest = records::newest(&frame)?;
+        let synced = unsynced.wait(partition, first..=newest.offset, self.broker);
+        let end = synced.await?;
+        if self.reads_committed() {
+            let committed = self.transactions.filter(partition, frame, newest.time, end);
+            committed.await
+        } else {
+            records::filter(frame, end, |_| false)
+        }
     }
 }

@@ -3,24 +3,30 @@
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rivven_broker_client::Partition;
 use rivven_protocol::{Request, Response, TopicConfigEntry};
+use serde_json::{Value, json};
+use tokio::sync::OwnedMutexGuard;
 
 use super::groups::{Assignment, Groups};
-use super::idempotence::Producers;
+use super::idempotence::{Producer, Producers};
 use super::peer::Peer;
-use super::reads::{Fetch, Page, Reads};
+use super::reads::{Fetch, Page, Reading, Reads};
 use super::settings::{self, CLEANUP_POLICY, Settings};
+use super::table::Table;
 use super::transactions::Transactions;
+use crate::budget::Budget;
 use crate::frames::error;
+use crate::shutdown::Shutdown;
 use crate::upstream::Upstream;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Keeps the offsets of aborted records. Use a folder on the broker's volume. Default: --state-dir.
+    /// Keeps the offsets of aborted records. Use a folder in the broker's data directory, where the proxy
+    /// also looks up the ends of gaps. Default: --state-dir.
     #[arg(long, value_name = "DIR", requires = "frames")]
     data_dir: Option<PathBuf>,
     /// Refuses to begin transactions.
@@ -39,23 +45,40 @@ pub(crate) struct Workarounds {
     broker: SocketAddrV4,
     groups: Groups,
     pub(super) reads: Reads,
+    /// By client, for the decoded requests that wait in [`Self::answer`].
+    waiting: Table<String, Option<Budget>>,
 }
 
 impl Workarounds {
-    pub(crate) fn new(options: Options, state_dir: &Path, broker: SocketAddrV4) -> Result<Self> {
+    pub(crate) fn new(
+        options: Options,
+        state_dir: &Path,
+        broker: SocketAddrV4,
+        shutdown: &Shutdown,
+    ) -> Result<Self> {
+        let on_volume = options.data_dir.as_deref();
+        let data = on_volume.and_then(Path::parent).map(Path::to_owned);
         Ok(Self {
-            transactions: Transactions::load(options.data_dir.as_deref().unwrap_or(state_dir))?,
+            transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
             options,
             producers: Producers::default(),
             settings: Settings::new(broker),
             broker,
-            groups: Groups::default(),
-            reads: Reads::new(),
+            groups: Groups::new(shutdown.clone()),
+            reads: Reads::new(data, shutdown.clone()),
+            waiting: Table::default(),
         })
     }
 
-    pub(crate) fn has_transactions(&self) -> bool {
-        self.transactions.are_used()
+    /// What the operator reports about the proxy.
+    pub(crate) fn health(&self) -> Value {
+        let mut losses = self.reads.gaps.skips.list(Instant::now());
+        losses.extend(self.transactions.damage());
+        json!({
+            "transactions": self.transactions.are_used(),
+            "abortedRanges": self.transactions.aborted_ranges(),
+            "losses": losses,
+        })
     }
 
     /// Aborts overdue transactions, and forgets aborted records that are deleted. Never returns.
@@ -78,7 +101,35 @@ impl Workarounds {
     }
 
     pub(crate) async fn read(&self, fetch: &Fetch, broker: &mut Upstream) -> Result<Page> {
-        self.reads.read(fetch, &self.transactions, broker).await
+        let reading = Reading {
+            reads: &self.reads,
+            settings: &self.settings,
+            transactions: &self.transactions,
+            fetch,
+            broker,
+            offset: fetch.offset,
+        };
+        reading.answer().await
+    }
+
+    async fn lock_producer(&self, id: u64) -> OwnedMutexGuard<Producer> {
+        let mut producer = self.producers.lock(id).await;
+        producer.recall(|| self.transactions.epoch(id));
+        producer
+    }
+
+    /// Locks a producer, unless a newer instance has replaced the one with this epoch.
+    pub(super) async fn admit(
+        &self,
+        id: u64,
+        epoch: u16,
+    ) -> Result<OwnedMutexGuard<Producer>, Response> {
+        let mut producer = self.lock_producer(id).await;
+        if producer.fence(epoch)? {
+            // Otherwise its commit would publish the records of the instance that it replaces.
+            self.transactions.replace(id, epoch).await;
+        }
+        Ok(producer)
     }
 
     /// Whether [`Self::answer`] does more than to ask the broker.
@@ -94,23 +145,36 @@ impl Workarounds {
         }
     }
 
-    /// `client` is the user, or without a login the address.
+    /// `client` is the user, or without a login the address. The request takes `memory` bytes.
     pub(crate) async fn answer(
         &self,
         request: Request,
+        memory: usize,
         client: String,
         assignment: &mut Assignment,
         broker: &mut Upstream,
     ) -> Result<Response> {
+        let reserved = {
+            let mut budget = self.waiting.lock(client.clone()).await;
+            budget
+                .get_or_insert_with(Budget::of_client)
+                .try_reserve(memory)
+        };
+        // To wait for room would keep the request in memory too.
+        let Some(_reserved) = reserved else {
+            return Ok(error(format!(
+                "BUFFER_FULL: too many large requests of {client} are waiting: send this one again later"
+            )));
+        };
         match &request {
             Request::BeginTransaction { .. } if self.options.refuse_transactions => Ok(error(
                 "INVALID_TXN_STATE: this cluster refuses transactions: publish without one, or turn off sidecars.proxyRefusesTransactions",
             )),
             _ if let Some((id, epoch)) = transactional(&request) => {
-                let mut producer = self.producers.lock(id).await;
-                if let Err(refusal) = producer.fence(epoch) {
-                    return Ok(refusal);
-                }
+                let mut producer = match self.admit(id, epoch).await {
+                    Ok(producer) => producer,
+                    Err(refusal) => return Ok(refusal),
+                };
                 // An aborted record that is sent again is no duplicate.
                 if matches!(
                     request,
@@ -127,9 +191,16 @@ impl Workarounds {
                     producer_epoch,
                 } = &mut answer
                 {
-                    let mut producer = self.producers.lock(*producer_id).await;
+                    let mut producer = self.lock_producer(*producer_id).await;
                     *producer_epoch = producer.renew(*producer_epoch);
-                    self.transactions.abort(*producer_id).await;
+                    // A first instance replaces none, and needs no write to the journal.
+                    let is_known =
+                        !matches!(self.transactions.includes(*producer_id, None), Ok(false));
+                    if *producer_epoch > 0 || is_known {
+                        self.transactions
+                            .replace(*producer_id, *producer_epoch)
+                            .await;
+                    }
                 }
                 Ok(answer)
             }
@@ -146,6 +217,9 @@ impl Workarounds {
                     return Ok(error(format!(
                         "INVALID_CONFIG: topic {topic} has records of open or aborted transactions, which compaction would keep instead of committed ones: wait until retention has deleted them, or use a new topic"
                     )));
+                }
+                if configs.iter().any(turns_on_compaction) {
+                    self.reads.gaps.skips.explain(topic);
                 }
                 self.settings.change(topic, &request, broker).await
             }

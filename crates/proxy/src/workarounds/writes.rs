@@ -55,10 +55,11 @@ impl Workarounds {
         let Some(sequence) = records.sequence else {
             return transactions.write_outside(topic, store).await;
         };
-        let mut producer = self.producers.lock(sequence.producer).await;
-        let is_inside = producer.fence(sequence.epoch).and_then(|()| {
-            transactions.includes(sequence.producer, records.transaction.as_deref())
-        });
+        let mut producer = match self.admit(sequence.producer, sequence.epoch).await {
+            Ok(producer) => producer,
+            Err(refusal) => return Ok(refusal),
+        };
+        let is_inside = transactions.includes(sequence.producer, records.transaction.as_deref());
         let request = records.fingerprint(sequence);
         let answer = match (is_inside, producer.find(request)) {
             (Err(refusal), _) => refusal,

@@ -15,6 +15,7 @@ mod logins;
 mod policies;
 mod producers;
 mod published;
+mod reads;
 mod rights;
 mod support;
 mod transactions;

@@ -42,7 +42,7 @@ async fn committed(pod: &Pod) -> Vec<u64> {
 }
 
 /// Relays to the broker, but keeps back the answer to the record at offset 1.
-async fn lose_an_answer(listener: TcpListener, broker: std::net::SocketAddr) {
+pub(crate) async fn lose_an_answer(listener: TcpListener, broker: std::net::SocketAddr) {
     while let Ok((mut proxy, _)) = listener.accept().await {
         tokio::spawn(async move {
             let mut broker = TcpStream::connect(broker).await?;
@@ -137,6 +137,10 @@ async fn a_torn_damaged_or_outdated_journal_hides_no_committed_record() {
         let proxy = pod.start_proxy().await;
         assert_eq!(committed(&pod).await, [1]);
         assert_eq!(proxy.log().contains("is damaged"), is_damaged);
+        assert_eq!(
+            pod.get("/health").await.1.contains("is damaged"),
+            is_damaged
+        );
     }
     drop(broker);
     let _running = pod.start_with_orders().await;
@@ -207,7 +211,7 @@ async fn health_reports_transactions_unless_they_are_refused() {
 }
 
 #[tokio::test]
-async fn a_full_journal_refuses_transactions_and_takes_little_memory() {
+async fn a_large_journal_of_an_earlier_proxy_is_reported_and_refuses_no_new_client() {
     let pod = Pod::inspecting();
     let run =
         |at| format!(r#"{{"first":{at},"last":{at},"from":1800000000000,"to":1800000000000}}"#);
@@ -221,11 +225,78 @@ async fn a_full_journal_refuses_transactions_and_takes_little_memory() {
     );
     let (proxy, _broker) = pod.start_with_orders().await;
     let mut stream = pod.stranger().await;
-    stream.ok(&request("Begin", 1, None)).await;
-    stream
-        .fails(&idempotent((1, 0), 0, 1), "100000 of 100000")
-        .await;
+    for end in ["Abort", "Commit"] {
+        transact(&pod, end).await;
+    }
     stream.ok(&publish("orders", 0, "x")).await;
-    println!("a full journal: peak RSS {} KiB", proxy.peak_kib());
+    assert_eq!(committed(&pod).await, [1, 2]);
+    let health: serde_json::Value = pod.get("/health").await.1.parse().unwrap();
+    let ranges = serde_json::json!({"count": 100_001, "limit": 100_000, "topic": "d"});
+    assert_eq!(health["proxy"]["abortedRanges"], ranges);
+    println!("a large journal: peak RSS {} KiB", proxy.peak_kib());
     assert!(proxy.peak_mib() < 32);
+}
+
+#[tokio::test]
+async fn a_replaced_instance_stays_out_after_a_restart_and_none_commits_for_another() {
+    let pod = Pod::inspecting();
+    let (proxy, _broker) = pod.start_with_orders().await;
+    let at_epoch = |kind, epoch: u16| {
+        let mut json = serde_json::to_value(request(kind, 1, None)).unwrap();
+        json[format!("{kind}Transaction")]["producer_epoch"] = epoch.into();
+        serde_json::from_value::<Request>(json).unwrap()
+    };
+    let mut stream = pod.stranger().await;
+    let (_, old) = stream.init(Some(1)).await;
+    let (_, new) = stream.init(Some(1)).await;
+    drop(proxy);
+    let _proxy = pod.start_proxy().await;
+    let mut stream = pod.stranger().await;
+    stream
+        .fails(&at_epoch("Begin", old), "PRODUCER_FENCED")
+        .await;
+    for epoch in [new, new + 1] {
+        stream.ok(&at_epoch("Begin", epoch)).await;
+        stream.ok(&idempotent((1, epoch), 0, 1)).await;
+    }
+    stream.ok(&at_epoch("Commit", new + 1)).await;
+    assert_eq!(committed(&pod).await, [1]);
+}
+
+#[tokio::test]
+async fn the_journal_of_a_newer_proxy_stops_the_start_and_stays_as_it_is() {
+    let (pod, newer) = (Pod::inspecting(), "{\"version\":2,\"other\":[]}\n");
+    pod.write(JOURNAL, newer);
+    let mut proxy = pod.spawn_proxy();
+    assert_eq!(proxy.exit_code().await, Some(1));
+    assert_contains(proxy.log(), "has version 2");
+    assert_eq!(
+        fs::read_to_string(pod.root.path().join(JOURNAL)).unwrap(),
+        newer
+    );
+}
+
+#[tokio::test]
+async fn large_requests_that_wait_are_limited_for_each_client() {
+    let pod = Pod::inspecting();
+    let (proxy, _broker) = pod.start_with_orders().await;
+    let join = |member: &str| Request::JoinGroup {
+        group_id: "job".into(),
+        member_id: member.into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        subscriptions: vec!["a".repeat(200); 5000],
+    };
+    // The leader assigns nothing, so all others wait.
+    pod.stranger().await.ok(&join("leader")).await;
+    let mut members = Vec::new();
+    for number in 0..12 {
+        let (mut stream, join) = (pod.stranger().await, join(&number.to_string()));
+        members.push(Box::pin(async move { stream.request(&join).await }));
+    }
+    let (first, _, _waiting) = futures::future::select_all(members).await;
+    assert_contains(first, "BUFFER_FULL");
+    tcp(2, pod.listen).await.ok(&join("leader")).await;
+    assert!(proxy.peak_mib() < 128);
 }

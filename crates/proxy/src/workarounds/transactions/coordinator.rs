@@ -9,23 +9,24 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use rivven_broker_client::{Class, Partition};
 use rivven_protocol::{Request, Response};
+use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
-use super::filter::{self, Filtered};
+use super::allowance::{LARGE, MAX_RANGES_PER_TRANSACTION};
 use super::in_flight::{InFlight, end_of_grace};
 use super::journal::{Failure, Journal};
-use super::ledger::{Event, Sent, Step, Terms, now};
+use super::ledger::{Event, Open, Sent, Step, Terms, now};
 use super::pruning;
 use crate::frames::error;
 use crate::log;
 use crate::upstream::Upstream;
 use crate::workarounds::idempotence::Producers;
+use crate::workarounds::records::{self, Filtered, Millis};
 
 const MAX_OPEN: usize = 256;
 const MAX_OPEN_PER_CLIENT: usize = 64;
-/// Ranges of consecutive uncommitted records, of 32 bytes each.
-const MAX_RANGES: usize = 100_000;
-const MAX_RANGES_PER_TOPIC: usize = 25_000;
+/// From so many aborted ranges on, those of deleted records are forgotten.
+const PRUNE_FROM: usize = 12_500;
 /// For the consumer offsets of one transaction.
 const MAX_OFFSET_BYTES: usize = 128 << 10;
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -44,8 +45,9 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn load(folder: &Path) -> Result<Self> {
-        let journal = Journal::load(folder, end_of_grace())?;
+    /// `is_on_volume`: the folder shares its space with the broker's records.
+    pub(crate) fn load(folder: &Path, is_on_volume: bool) -> Result<Self> {
+        let journal = Journal::load(folder, is_on_volume, end_of_grace())?;
         let in_flight = InFlight::default();
         if journal.ledger().may_hide_records_of(now()) {
             in_flight.pause(None);
@@ -59,7 +61,32 @@ impl Transactions {
     }
 
     pub(crate) fn are_used(&self) -> bool {
-        self.was_begun.load(Ordering::Relaxed) || self.journal.ledger().size(None) > 0
+        self.was_begun.load(Ordering::Relaxed) || self.journal.ledger().size() > 0
+    }
+
+    /// For `/health`.
+    pub(crate) fn aborted_ranges(&self) -> Value {
+        let ledger = self.journal.ledger();
+        let most = ledger.aborted_ranges().max_by_key(|(_, ranges)| *ranges);
+        json!({"count": ledger.size(), "limit": LARGE, "topic": most.map(|(topic, _)| topic)})
+    }
+
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.journal.damage.clone()
+    }
+
+    pub(crate) fn epoch(&self, producer: u64) -> Option<u16> {
+        self.journal.ledger().epoch(producer)
+    }
+
+    /// Aborts the transaction of the replaced instance, and keeps that one out after a restart too.
+    pub(crate) async fn replace(&self, producer: u64, epoch: u16) {
+        // An empty transaction, because earlier proxies know no other event that could have the epoch.
+        // Both events are queued at once, so that a cancelled request leaves none open.
+        let begin = Step::Begin { terms: None, epoch };
+        let [begun, aborted] =
+            [begin, Step::Abort].map(|it| self.journal.add(Event::Step(producer, it)));
+        let _ = (begun.await, aborted.await);
     }
 
     pub(crate) async fn answer(
@@ -71,7 +98,10 @@ impl Transactions {
     ) -> Result<Response> {
         let answer = match request {
             Request::BeginTransaction {
-                txn_id, timeout_ms, ..
+                txn_id,
+                timeout_ms,
+                producer_epoch,
+                ..
             } => {
                 let timeout = timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis);
                 let terms = Terms {
@@ -80,7 +110,7 @@ impl Transactions {
                     deadline: Instant::now() + timeout.min(MAX_TIMEOUT),
                     offsets: BTreeMap::new(),
                 };
-                let begun = self.begin(producer, terms).await;
+                let begun = self.begin(producer, producer_epoch, terms).await;
                 begun.map(|()| Response::TransactionStarted { txn_id })
             }
             // Every record of the producer counts, because a client cannot know a key's partition.
@@ -147,13 +177,14 @@ impl Transactions {
         }
     }
 
-    async fn begin(&self, producer: u64, terms: Terms) -> Result<(), Response> {
+    async fn begin(&self, producer: u64, epoch: u16, terms: Terms) -> Result<(), Response> {
         if self.with_terms(producer, &terms.name, |_| ()).is_ok() {
             return Ok(());
         }
         let _beginning = self.beginning.lock().await;
         {
-            let open = &self.journal.ledger().open;
+            let ledger = self.journal.ledger();
+            let open = &ledger.open;
             if open.contains_key(&producer) {
                 return Err(error(
                     "CONCURRENT_TRANSACTIONS: the producer has an open transaction: commit or abort it first",
@@ -168,10 +199,19 @@ impl Transactions {
                     open.len()
                 )));
             }
+            if let Some(wait) = ledger.allowances.wait(&terms.client, Instant::now())
+                && ledger.is_large()
+            {
+                return Err(error(format!(
+                    "TRANSACTION_ERROR: the cluster has over {LARGE} ranges of aborted records, and {} keeps adding to them: begin again in {} seconds, and abort less; deleting old records frees their ranges",
+                    terms.client,
+                    wait.as_secs() + 1
+                )));
+            }
         }
         self.was_begun.store(true, Ordering::Relaxed);
-        self.step(producer, Step::Begin { terms: Some(terms) })
-            .await
+        let terms = Some(terms);
+        self.step(producer, Step::Begin { terms, epoch }).await
     }
 
     /// The offsets follow the records, so that a crash between them repeats input and skips none.
@@ -208,7 +248,7 @@ impl Transactions {
     }
 
     /// Aborts the producer's transaction, if it has one.
-    pub(crate) async fn abort(&self, producer: u64) {
+    async fn abort(&self, producer: u64) {
         if !matches!(self.includes(producer, None), Ok(false)) {
             let _ = self.step(producer, Step::Abort).await;
         }
@@ -260,10 +300,10 @@ impl Transactions {
         content: [u8; 32],
         store: impl Future<Output = Result<Response>>,
     ) -> Result<Response> {
-        let [own, all] = [Some(topic), None].map(|of| self.journal.ledger().size(of));
-        if own >= MAX_RANGES_PER_TOPIC || all >= MAX_RANGES {
+        let ranges = self.journal.ledger().open.get(&producer).map(Open::ranges);
+        if ranges >= Some(MAX_RANGES_PER_TRANSACTION as usize) {
             return Ok(error(format!(
-                "TRANSACTION_ERROR: this topic has {own} of {MAX_RANGES_PER_TOPIC} ranges of open or aborted records, and all topics {all} of {MAX_RANGES}: use smaller transactions, or a shorter retention"
+                "TRANSACTION_ERROR: the transaction has {MAX_RANGES_PER_TRANSACTION} ranges of consecutive records, between those of other producers: commit or abort it, and use smaller ones"
             )));
         }
         let write = async {
@@ -313,13 +353,28 @@ impl Transactions {
     }
 
     /// Whether a page that has started to arrive needs no [`Self::filter`].
-    pub(crate) async fn all_committed(&self, partition: &Partition, from: u64) -> bool {
-        self.first_open(partition).await.is_none()
-            && !self.journal.ledger().may_have_aborted(partition, from)
+    pub(crate) fn all_committed(&self, partition: &Partition, from: u64) -> bool {
+        // In this order, because a record is in the ledger before it is no longer in flight.
+        !self.in_flight.has(&partition.topic) && {
+            let ledger = self.journal.ledger();
+            ledger.first_open(partition).is_none() && !ledger.may_have_aborted(partition, from)
+        }
     }
 
-    pub(crate) fn filter(&self, partition: &Partition, frame: Vec<u8>) -> Result<Filtered> {
-        filter::committed(&self.journal.ledger(), partition, frame)
+    /// Keeps the committed records before the offset `end`. No record of the page is dated after `newest`.
+    pub(crate) async fn filter(
+        &self,
+        partition: &Partition,
+        frame: Vec<u8>,
+        newest: Millis,
+        end: u64,
+    ) -> Result<Filtered> {
+        self.in_flight.settle_until(&partition.topic, newest).await;
+        let ledger = self.journal.ledger();
+        let end = ledger
+            .first_open(partition)
+            .map_or(end, |open| open.min(end));
+        records::filter(frame, end, |record| ledger.is_aborted(partition, record))
     }
 
     /// Waits until no open transaction holds back this offset.
@@ -332,7 +387,7 @@ impl Transactions {
     }
 
     pub(crate) async fn has_uncommitted(&self, topic: &str, broker: &mut Upstream) -> Result<bool> {
-        let has_any = || self.journal.ledger().size(Some(topic)) > 0;
+        let has_any = || self.journal.ledger().has_uncommitted(topic);
         self.in_flight.settle(topic).await;
         if has_any() {
             let _ = self
@@ -343,10 +398,16 @@ impl Transactions {
         Ok(has_any())
     }
 
-    /// Only near a limit, because a restart of the broker brings some deleted records back.
+    /// Only in a large ledger, because a restart of the broker brings some deleted records back.
     pub(crate) async fn prune(&self, broker: SocketAddrV4) -> Result<()> {
-        if self.journal.ledger().size(None) > MAX_RANGES_PER_TOPIC / 2 {
-            let topics = self.journal.ledger().topics_with_aborts();
+        if self.journal.ledger().size() > PRUNE_FROM {
+            let topics: Vec<_> = {
+                let ledger = self.journal.ledger();
+                ledger
+                    .aborted_ranges()
+                    .map(|(topic, _)| topic.clone())
+                    .collect()
+            };
             let mut broker = Upstream::own(broker).await?;
             for topic in topics {
                 self.has_uncommitted(&topic, &mut broker).await?;

@@ -13,16 +13,37 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::ledger::{Millis, now};
+use super::ledger::now;
+use crate::workarounds::records::Millis;
 
 /// How long a broker may still take to read a request whose connection is gone.
 const GRACE_MILLIS: u16 = 1000;
 /// Longer than any write takes.
 const KEEP: Duration = Duration::from_hours(1);
 
+struct Record {
+    topic: String,
+    /// By both clocks, because the one that dates records can be set back.
+    sent: (Millis, Instant),
+    /// It is closed when the ledger knows the record.
+    end: watch::Receiver<()>,
+}
+
+impl Record {
+    fn is_in_flight(&self, topic: &str) -> bool {
+        self.topic == topic && self.end.has_changed().is_ok()
+    }
+
+    /// The broker does not date it earlier.
+    fn earliest(&self) -> Millis {
+        let elapsed = Millis::try_from(self.sent.1.elapsed().as_millis()).unwrap_or(Millis::MAX);
+        self.sent.0.min(now().saturating_sub(elapsed)) - 1
+    }
+}
+
 #[derive(Default)]
 pub(super) struct InFlight {
-    records: Mutex<Vec<(String, watch::Receiver<()>)>>,
+    records: Mutex<Vec<Record>>,
     /// Until when an unanswered record may be dated, in one topic or in any.
     pauses: Mutex<Vec<(Option<String>, Instant)>>,
 }
@@ -35,21 +56,36 @@ pub(super) fn end_of_grace() -> Millis {
 impl InFlight {
     /// The record is in flight until the result is dropped.
     pub(super) fn add(&self, topic: &str) -> watch::Sender<()> {
-        let (sender, receiver) = watch::channel(());
+        let (sender, end) = watch::channel(());
         let mut records = self.records.lock();
-        records.retain(|(_, record)| record.has_changed().is_ok());
-        records.push((topic.to_owned(), receiver));
+        records.retain(|record| record.end.has_changed().is_ok());
+        records.push(Record {
+            topic: topic.to_owned(),
+            sent: (now(), Instant::now()),
+            end,
+        });
         sender
+    }
+
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.records.lock().iter().any(|it| it.is_in_flight(topic))
     }
 
     /// Waits until the ledger knows all records that the broker has of this topic now.
     pub(super) async fn settle(&self, topic: &str) {
-        let of_topic = |(name, record): &(String, watch::Receiver<()>)| {
-            (name == topic).then(|| record.clone())
+        self.settle_until(topic, Millis::MAX).await;
+    }
+
+    /// The same for the records that are dated up to a time.
+    pub(super) async fn settle_until(&self, topic: &str, time: Millis) {
+        let concerns = |record: &&Record| record.is_in_flight(topic) && record.earliest() <= time;
+        let ends: Vec<_> = {
+            let records = self.records.lock();
+            let concerned = records.iter().filter(concerns);
+            concerned.map(|record| record.end.clone()).collect()
         };
-        let records: Vec<_> = self.records.lock().iter().filter_map(of_topic).collect();
-        for mut record in records {
-            let _ = record.changed().await;
+        for mut end in ends {
+            let _ = end.changed().await;
         }
     }
 

@@ -9,17 +9,22 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use parking_lot::{Mutex, MutexGuard};
+use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 
-use super::ledger::{Event, Ledger, Millis, Step, now};
+use super::ledger::{Event, Ledger, Step, VERSION, now};
 use crate::log;
+use crate::workarounds::records::Millis;
 
 const FILE: &str = "transactions.jsonl";
 /// A new snapshot replaces so many bytes of events.
 const MAX_EVENT_BYTES: usize = 4 << 20;
 const RETRY: Duration = Duration::from_secs(5);
+/// With fewer free bytes, no snapshot is written, because replacing the file frees space. A broker
+/// whose write has failed would then append behind a partial record, and lose these records.
+const RESERVE: u64 = 32 << 20;
 
 #[derive(Debug)]
 pub(super) enum Failure {
@@ -34,15 +39,24 @@ pub(super) struct Journal {
     ledger: Arc<Mutex<Ledger>>,
     events: mpsc::Sender<Entry>,
     pub(super) changes: watch::Receiver<()>,
+    /// What was wrong with the file.
+    pub(super) damage: Option<String>,
 }
 
 impl Journal {
     /// Interrupts the open transactions. It works on a full disk.
-    pub(super) fn load(folder: &Path, until: Millis) -> Result<Self> {
+    pub(super) fn load(folder: &Path, is_on_volume: bool, until: Millis) -> Result<Self> {
         let path = folder.join(FILE);
-        let mut ledger = read(&path).with_context(|| {
+        let (mut ledger, damage) = read(&path).with_context(|| {
             format!("cannot read {}: make it readable, or delete it, which makes aborted records visible", path.display())
         })?;
+        ensure!(
+            ledger.version <= VERSION,
+            "{} has version {}, and this proxy knows only {VERSION}: run the newer proxy that wrote it, or delete it, which makes aborted records visible",
+            path.display(),
+            ledger.version
+        );
+        ledger.version = VERSION;
         let open: Vec<_> = ledger.open.keys().copied().collect();
         for producer in &open {
             ledger.apply(Event::Step(*producer, Step::Interrupt { until }));
@@ -50,6 +64,7 @@ impl Journal {
         let ledger = Arc::new(Mutex::new(ledger));
         let mut writer = Writer {
             folder: folder.to_owned(),
+            reserve: if is_on_volume { RESERVE } else { 0 },
             ledger: ledger.clone(),
             file: None,
             appended: 0,
@@ -63,6 +78,7 @@ impl Journal {
             ledger,
             events,
             changes,
+            damage,
         })
     }
 
@@ -82,10 +98,17 @@ impl Journal {
     }
 }
 
-fn read(path: &Path) -> io::Result<Ledger> {
-    let mut ledger = Ledger::default();
+/// What can be read of a snapshot in any format.
+#[derive(Deserialize)]
+struct Versioned {
+    version: u32,
+}
+
+/// Also describes the first damaged line.
+fn read(path: &Path) -> io::Result<(Ledger, Option<String>)> {
+    let (mut ledger, mut damage) = (Ledger::default(), None);
     let mut file = match File::open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ledger),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok((ledger, None)),
         file => BufReader::new(file?),
     };
     for number in 1_u64.. {
@@ -95,26 +118,33 @@ fn read(path: &Path) -> io::Result<Ledger> {
         if number > 1 && !line.ends_with(b"\n") {
             break;
         }
-        let parsed = if number == 1 {
-            serde_json::from_slice(&line).map(|snapshot| ledger = snapshot)
-        } else {
+        let parsed = if number > 1 {
             serde_json::from_slice(&line).map(|event| _ = ledger.apply(event))
+        } else if let Ok(Versioned { version }) = serde_json::from_slice(&line)
+            && version > VERSION
+        {
+            ledger.version = version;
+            break;
+        } else {
+            serde_json::from_slice(&line).map(|snapshot| ledger = snapshot)
         };
         if parsed.is_err() {
             // The line may have been a commit, whose records must not be hidden.
             ledger.open.clear();
             let _ = fs::copy(path, path.with_extension("damaged"));
-            tracing::error!(
-                "line {number} of {} is damaged, so read_committed may return aborted records of that time: check the volume",
-                path.display()
+            let text = format!(
+                "line {number} of the proxy's {FILE} is damaged, so read_committed may return aborted records of that time"
             );
+            tracing::error!("{text}: check the volume");
+            damage.get_or_insert(text);
         }
     }
-    Ok(ledger)
+    Ok((ledger, damage))
 }
 
 struct Writer {
     folder: PathBuf,
+    reserve: u64,
     ledger: Arc<Mutex<Ledger>>,
     /// `None` if the file may end in an unfinished line.
     file: Option<File>,
@@ -170,7 +200,7 @@ impl Writer {
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut file = match self.file.take() {
-            Some(file) if self.appended < MAX_EVENT_BYTES => file,
+            Some(file) if self.appended < MAX_EVENT_BYTES || self.check_room().is_err() => file,
             _ => self.snapshot()?,
         };
         let mut lines = Vec::new();
@@ -185,8 +215,18 @@ impl Writer {
         Ok(())
     }
 
+    fn check_room(&self) -> io::Result<()> {
+        let volume = rustix::fs::statvfs(&self.folder)?;
+        if volume.f_bavail.saturating_mul(volume.f_frsize) < self.reserve {
+            let text = format!("less than {} MiB are free", self.reserve >> 20);
+            return Err(io::Error::new(ErrorKind::StorageFull, text));
+        }
+        Ok(())
+    }
+
     fn snapshot(&mut self) -> io::Result<File> {
         fs::create_dir_all(&self.folder)?;
+        self.check_room()?;
         let path = self.folder.join(FILE);
         let temporary = path.with_extension("tmp");
         let mut writer = BufWriter::new(File::create(&temporary)?);
@@ -198,5 +238,60 @@ impl Writer {
         File::open(&self.folder)?.sync_all()?;
         self.appended = 0;
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nearly_full_volume_gets_events_but_no_snapshot() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut writer = Writer {
+            folder: folder.path().to_owned(),
+            reserve: 0,
+            ledger: Arc::default(),
+            file: None,
+            appended: 0,
+            is_behind: false,
+        };
+        let event = || [(Event::Step(1, Step::Abort), oneshot::channel().0)];
+        let lines = || {
+            fs::read_to_string(folder.path().join(FILE))
+                .unwrap()
+                .lines()
+                .count()
+        };
+        writer.append(&event()).unwrap();
+        (writer.reserve, writer.appended) = (u64::MAX, MAX_EVENT_BYTES);
+        writer.append(&event()).unwrap();
+        writer.file = None;
+        assert_eq!(
+            writer.append(&event()).unwrap_err().kind(),
+            ErrorKind::StorageFull
+        );
+        assert_eq!(lines(), 3);
+    }
+
+    /// The proxy of an earlier release takes any other event for damage.
+    #[test]
+    fn the_epoch_is_a_field_of_a_known_event() {
+        let begin = Event::Step(
+            7,
+            Step::Begin {
+                terms: None,
+                epoch: 2,
+            },
+        );
+        assert_eq!(
+            serde_json::to_string(&begin).unwrap(),
+            r#"{"Step":[7,{"Begin":{"epoch":2}}]}"#
+        );
+        let earlier = serde_json::from_str(r#"{"Step":[7,{"Begin":{}}]}"#).unwrap();
+        assert!(matches!(
+            earlier,
+            Event::Step(7, Step::Begin { epoch: 0, .. })
+        ));
     }
 }

@@ -8,12 +8,16 @@ use rivven_broker_client::Partition;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Unix time by the clock that proxy and broker share.
-pub(super) type Millis = i64;
+use super::allowance::{Allowances, LARGE};
+use crate::workarounds::records::{Millis, Record};
 
+/// The format of the journal. Earlier proxies ignore unknown fields, but take an unknown event for
+/// damage. So a change adds only fields, and raises this number only if they must not be ignored.
+pub(super) const VERSION: u32 = 1;
 /// The broker dates a record as soon as it has read the request.
 const MAX_DELAY: Millis = 60_000;
-const MAX_INTERRUPTED: usize = 4096;
+/// For each list of producers.
+const MAX_PRODUCERS: usize = 4096;
 
 pub(super) fn now() -> Millis {
     chrono::Utc::now().timestamp_millis()
@@ -32,6 +36,8 @@ pub(super) enum Step {
     Begin {
         #[serde(skip)]
         terms: Option<Terms>,
+        #[serde(default)]
+        epoch: u16,
     },
     Send(Sent),
     Stored {
@@ -93,10 +99,33 @@ struct Aborted {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
+    #[serde(default)]
+    pub(super) version: u32,
     pub(super) open: BTreeMap<u64, Open>,
     /// Their further records would otherwise pass for records outside of a transaction.
     pub(super) interrupted: VecDeque<u64>,
     aborted: BTreeMap<String, Aborted>,
+    /// The producers that have replaced an instance, with their epoch. The newest comes first.
+    #[serde(default)]
+    epochs: VecDeque<(u64, u16)>,
+    #[serde(skip)]
+    pub(super) allowances: Allowances,
+}
+
+impl Open {
+    pub(super) fn ranges(&self) -> usize {
+        self.stored.values().map(count).sum()
+    }
+}
+
+impl Aborted {
+    fn ranges(&self) -> usize {
+        count(&self.runs) + self.unanswered.len()
+    }
+}
+
+fn count(runs: &Runs) -> usize {
+    runs.values().map(Vec::len).sum()
 }
 
 impl Ledger {
@@ -127,8 +156,13 @@ impl Ledger {
 
     fn step(&mut self, producer: u64, step: Step) -> Option<()> {
         match step {
-            Step::Begin { terms } => {
+            Step::Begin { terms, epoch } => {
                 self.step(producer, Step::Abort);
+                if epoch != self.epoch(producer).unwrap_or(0) {
+                    self.epochs.retain(|(other, _)| *other != producer);
+                    self.epochs.truncate(MAX_PRODUCERS - 1);
+                    self.epochs.push_front((producer, epoch));
+                }
                 self.open.entry(producer).or_default().terms = terms;
             }
             Step::Send(sent) => self.open.get_mut(&producer)?.sent = Some(sent),
@@ -167,7 +201,7 @@ impl Ledger {
             }
             Step::Interrupt { until } => {
                 self.hide(producer, until)?;
-                self.interrupted.truncate(MAX_INTERRUPTED - 1);
+                self.interrupted.truncate(MAX_PRODUCERS - 1);
                 self.interrupted.push_front(producer);
             }
         }
@@ -175,7 +209,13 @@ impl Ledger {
     }
 
     fn hide(&mut self, producer: u64, until: Millis) -> Option<()> {
-        let open = self.open.remove(&producer)?;
+        let mut open = self.open.remove(&producer)?;
+        if let Some(Terms { client, .. }) = open.terms.take()
+            && self.is_large()
+        {
+            let ranges = open.ranges() + usize::from(open.sent.is_some());
+            self.allowances.charge(client, ranges, Instant::now());
+        }
         for (topic, partitions) in open.stored {
             let aborted = self.aborted.entry(topic).or_default();
             for (partition, runs) in partitions {
@@ -199,6 +239,11 @@ impl Ledger {
         Some(())
     }
 
+    pub(super) fn epoch(&self, producer: u64) -> Option<u16> {
+        let found = self.epochs.iter().find(|(other, _)| *other == producer);
+        found.map(|(_, epoch)| *epoch)
+    }
+
     pub(super) fn first_open(&self, of: &Partition) -> Option<u64> {
         let first = |open: &Open| Some(open.stored.get(&of.topic)?.get(&of.index)?.first()?.first);
         self.open.values().filter_map(first).min()
@@ -216,14 +261,8 @@ impl Ledger {
         unanswered.any(|(times, _)| *times.end() >= time)
     }
 
-    /// `content` is the encoded key and value.
-    pub(super) fn is_aborted(
-        &self,
-        of: &Partition,
-        offset: u64,
-        at: Millis,
-        content: &[u8],
-    ) -> bool {
+    pub(super) fn is_aborted(&self, of: &Partition, record: &Record<'_>) -> bool {
+        let (offset, at, content) = (record.offset, record.time, record.content);
         let Some(Aborted { runs, unanswered }) = self.aborted.get(&of.topic) else {
             return false;
         };
@@ -235,19 +274,22 @@ impl Ledger {
                 .any(|(times, hash)| times.contains(&at) && Sha256::digest(content)[..] == *hash)
     }
 
-    /// The number of entries about uncommitted records, of one topic or of all.
-    pub(super) fn size(&self, topic: Option<&str>) -> usize {
-        let count = |runs: &Runs| runs.values().map(Vec::len).sum::<usize>();
-        let open = self.open.values().flat_map(|open| &open.stored);
-        let aborted = self.aborted.iter();
-        open.map(|(name, runs)| (name, count(runs)))
-            .chain(aborted.map(|(name, it)| (name, count(&it.runs) + it.unanswered.len())))
-            .filter(|(name, _)| topic.is_none_or(|topic| topic == *name))
-            .map(|(_, size)| size)
-            .sum()
+    /// Whether a topic has records of an open or aborted transaction.
+    pub(super) fn has_uncommitted(&self, topic: &str) -> bool {
+        let has_stored = |open: &Open| open.stored.contains_key(topic);
+        self.aborted.contains_key(topic) || self.open.values().any(has_stored)
     }
 
-    pub(super) fn topics_with_aborts(&self) -> Vec<String> {
-        self.aborted.keys().cloned().collect()
+    /// The topics with aborted records, and their number of ranges.
+    pub(super) fn aborted_ranges(&self) -> impl Iterator<Item = (&String, usize)> {
+        self.aborted.iter().map(|(name, it)| (name, it.ranges()))
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.aborted_ranges().map(|(_, ranges)| ranges).sum()
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.size() >= LARGE
     }
 }

@@ -5,14 +5,14 @@
 //! So the broker gets plain records and no transaction. The proxy keeps the offsets of uncommitted
 //! records in a journal, and removes them from the answers to `read_committed`.
 //!
-//! Bound: the limits in `coordinator`. At a limit, transactions are refused and nothing is forgotten.
+//! Bound: the limits in `coordinator` and `allowance`. At a limit, only the client that has reached it is
+//! refused, and nothing is forgotten.
 
+mod allowance;
 mod coordinator;
-mod filter;
 mod in_flight;
 mod journal;
 mod ledger;
 mod pruning;
 
 pub(super) use coordinator::Transactions;
-pub(super) use filter::Filtered;

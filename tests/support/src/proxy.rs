@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::process::{Process, Signal, address};
-use crate::servers::Released;
+use crate::servers::{Addresses, Released};
 use crate::wait::until;
 
 /// A running proxy without TLS.
@@ -17,12 +18,24 @@ pub struct Proxy {
     pub address: SocketAddr,
     /// Its process.
     pub process: Process,
+    http: SocketAddr,
     _state: TempDir,
 }
 
 impl Proxy {
     /// Starts the proxy that was built into the folder of the program `beside`.
     pub async fn start(beside: &str, broker: &Released, flags: &[&str]) -> Self {
+        let addresses = [broker.address, broker.api];
+        Self::start_before(beside, addresses, broker.data.path(), flags).await
+    }
+
+    /// The same for the broker with these addresses and this data directory.
+    pub async fn start_before(
+        beside: &str,
+        broker: Addresses,
+        data: &Path,
+        flags: &[&str],
+    ) -> Self {
         let built = Path::new(beside).with_file_name("rivven-proxy");
         let program = std::env::var_os("RIVVEN_PROXY").map_or(built, Into::into);
         assert!(program.exists(), "run cargo build -p rivven-proxy");
@@ -31,9 +44,9 @@ impl Proxy {
         command.current_dir(&state).args(flags).args([
             &format!("--listen={address}"),
             &format!("--http-listen={http}"),
-            &format!("--broker={}", broker.address),
-            &format!("--broker-http={}", broker.api),
-            &format!("--data-dir={}", broker.data.path().join(".proxy").display()),
+            &format!("--broker={}", broker[0]),
+            &format!("--broker-http={}", broker[1]),
+            &format!("--data-dir={}", data.join(".proxy").display()),
             "--state-dir=.",
             "--inspect",
             "--max-connections-per-ip=100",
@@ -41,6 +54,7 @@ impl Proxy {
         let mut proxy = Self {
             address,
             process: Process::start(command, Signal::KILL),
+            http,
             _state: state,
         };
         proxy.listening().await;
@@ -51,6 +65,19 @@ impl Proxy {
     pub async fn restart(&mut self) {
         self.process.restart();
         self.listening().await;
+    }
+
+    /// The number of requests that have written to a topic or read from it.
+    pub async fn requests(&self, topic: &str) -> u64 {
+        let (mut stream, mut text) = (TcpStream::connect(self.http).await.unwrap(), String::new());
+        stream
+            .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
+            .await
+            .unwrap();
+        stream.read_to_string(&mut text).await.unwrap();
+        let name = format!("rivven_proxy_requests_total{{user=\"\",topic=\"{topic}\"}} ");
+        let count = text.lines().find_map(|line| line.strip_prefix(&name));
+        count.map_or(0, |count| count.parse().unwrap())
     }
 
     async fn listening(&mut self) {

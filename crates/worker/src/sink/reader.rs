@@ -1,11 +1,12 @@
 //! Reads batches from the partitions of a sink in turn. Records wait in the broker until a batch is
-//! due, so memory does not grow with the number of partitions.
+//! due, so memory does not grow with the number of partitions. Only small batches are fetched ahead.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
 use super::delivered::Delivered;
@@ -22,6 +23,10 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Keeps idle polling far below the broker's limit on requests.
 const POLL_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+/// A smaller batch is cut from a page of so many records, which the broker ends at about 400 KiB.
+const PAGE: usize = 100;
+/// No page is fetched ahead while the sink holds so many bytes of others.
+const MAX_BYTES_AHEAD: usize = 4 << 20;
 
 struct Cursor {
     partition: Partition,
@@ -30,6 +35,29 @@ struct Cursor {
     timestamp: Option<i64>,
     /// When the partition was first seen to have unread records.
     waiting_since: Option<Instant>,
+    /// The records that follow `next`, if they are fetched already.
+    ahead: VecDeque<MessageData>,
+    /// Their size when they were fetched.
+    bytes_ahead: usize,
+}
+
+impl Cursor {
+    /// The next `count` records that were fetched ahead, if there are so many.
+    fn take_ahead(&mut self, count: usize) -> Option<Batch> {
+        let last = self.ahead.get(count.checked_sub(1)?)?;
+        let start = std::mem::replace(&mut self.next, last.offset + 1);
+        self.timestamp = Some(last.timestamp);
+        let records: Vec<_> = self.ahead.drain(..count).collect();
+        Some(Batch {
+            partition: self.partition.clone(),
+            bytes: records.iter().map(size).sum::<usize>() as u64,
+            records,
+            too_large: Vec::new(),
+            start,
+            next: self.next,
+            delivery: Delivery::default(),
+        })
+    }
 }
 
 /// The state that is kept when a reader is recreated.
@@ -173,6 +201,8 @@ impl<'a> Reader<'a> {
                 next,
                 timestamp: None,
                 waiting_since: None,
+                ahead: VecDeque::new(),
+                bytes_ahead: 0,
             });
         }
         self.discovered = Some(Instant::now());
@@ -181,6 +211,11 @@ impl<'a> Reader<'a> {
     }
 
     async fn poll(&mut self, cursor: &mut Cursor) -> Result<Option<Batch>> {
+        if let Some(batch) = cursor.take_ahead(self.batching.records.try_into()?) {
+            return Ok(Some(batch));
+        }
+        // What is too little for a batch is fetched again with the records that follow.
+        (cursor.ahead, cursor.bytes_ahead) = (VecDeque::new(), 0);
         let bounds = self.broker.lock().await.bounds(&cursor.partition).await?;
         if !(bounds.start..=bounds.end).contains(&cursor.next) {
             self.context.status.error(&anyhow!(
@@ -194,6 +229,7 @@ impl<'a> Reader<'a> {
             }
         }
         if cursor.next == bounds.end {
+            cursor.waiting_since = None;
             return Ok(None);
         }
         self.has_found_records = true;
@@ -216,13 +252,28 @@ impl<'a> Reader<'a> {
         let limit = usize::try_from(self.batching.records)?;
         let mut pages = rivven_broker_client::Reader::new(partition, start..end, cursor.timestamp);
         let (mut records, mut bytes) = (Vec::new(), 0);
+        let bytes_ahead: usize = self.cursors.iter().map(|it| it.bytes_ahead).sum();
+        let least = if bytes_ahead < MAX_BYTES_AHEAD {
+            PAGE
+        } else {
+            1
+        };
         while !pages.rest.is_empty() && records.len() < limit && bytes < self.batching.bytes {
             let broker = &mut *self.broker.lock().await;
-            let page = pages.next(broker, limit - records.len()).await?;
+            let wanted = limit - records.len();
+            let count = if limit < least { least } else { wanted };
+            let mut page = pages.next(broker, count).await?;
+            if page.len() > wanted {
+                cursor.bytes_ahead = page.iter().map(size).sum();
+                cursor.ahead = page.split_off(wanted).into();
+            }
             bytes += page.iter().map(size).sum::<usize>() as u64;
             records.extend(page);
         }
-        (cursor.next, cursor.timestamp) = (pages.rest.start, pages.timestamp);
+        (cursor.next, cursor.timestamp) = match records.last() {
+            Some(last) if !cursor.ahead.is_empty() => (last.offset + 1, Some(last.timestamp)),
+            _ => (pages.rest.start, pages.timestamp),
+        };
         // The broker also skips a record with a wrong checksum, so a gap may mean corruption.
         if pages.unreadable > 0 {
             tracing::warn!(
@@ -245,7 +296,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn size(record: &rivven_protocol::MessageData) -> usize {
+fn size(record: &MessageData) -> usize {
     let headers: usize = record
         .headers
         .iter()

@@ -62,6 +62,23 @@ async fn a_sink_waits_for_an_open_transaction_and_skips_an_aborted_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_delivers_single_records_fetches_them_ahead() {
+    let (broker, proxy) = start().await;
+    let words: Vec<_> = (0..150).map(|number| format!("record-{number}")).collect();
+    application(proxy.address, &words.join(" ")).await;
+    let receiver = Receiver::start(accept).await;
+    let sink = sink("http", "g", "t", &json!({ "url": receiver.url() }));
+    let _worker = worker(&broker, &proxy, json!({ "sinks": { "out": sink } }));
+    broker.drained("g", "t").await;
+    let bodies = receiver.bodies();
+    assert_eq!(bodies.len(), words.len());
+    for (body, word) in bodies.iter().zip(words) {
+        assert!(body.contains(&format!("\"{word}\"")), "{body}");
+    }
+    assert!(proxy.requests("t").await < 150 + 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rebuild_brings_back_only_committed_records() {
     let ((mut broker, mut proxy), archive) = (start().await, Archive::new());
     for words in [

@@ -56,7 +56,12 @@ fn beside(program: &Program) -> &'static [&'static str] {
             "rivven-wal-trimmer",
         ]
     } else {
-        &["rivven-backup", "rivven-proxy"]
+        &[
+            "rivven-backup",
+            "rivven-proxy",
+            "rivven-wal-trimmer",
+            "rivven-worker",
+        ]
     }
 }
 

@@ -41,12 +41,15 @@ pub(crate) struct Notes {
     /// The time of the earlier state that a rebuild made the newest one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebuilt_until: Option<DateTime<Utc>>,
+    /// The time of the oldest record that an open transaction held back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_since: Option<DateTime<Utc>>,
 }
 
 impl Notes {
     /// The restore point has the records from before this time.
     pub fn until(&self) -> DateTime<Utc> {
-        self.rebuilt_until.unwrap_or(self.began)
+        self.rebuilt_until.or(self.held_since).unwrap_or(self.began)
     }
 
     pub fn gaps_of(&self, (topic, number): (&str, u32)) -> &[Range<u64>] {

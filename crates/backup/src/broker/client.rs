@@ -28,6 +28,9 @@ const DENIED_PACE: Duration = Duration::from_secs(2);
 /// How long a caller that retries by itself waits for an answer.
 const QUICK_ANSWER: Duration = Duration::from_secs(20);
 
+/// The proxy shows a client of this name only committed records.
+const NAME: &str = "rivven-backup";
+
 /// A broker, by its address.
 pub struct Broker(pub(crate) Client<Link>);
 
@@ -38,11 +41,16 @@ impl Broker {
     }
 
     pub(crate) async fn connect_with(address: &str, access: &Access) -> Result<Self> {
+        Self::connect_as(NAME, address, access).await
+    }
+
+    async fn connect_as(name: &'static str, address: &str, access: &Access) -> Result<Self> {
         if let Some(login) = &access.login {
             // Waiting does not help with a wrong path.
             login.check()?;
         }
         let mut broker = Self(Client::new(Link {
+            name,
             address: address.to_owned(),
             access: access.clone(),
             denied_since: None,
@@ -71,6 +79,17 @@ impl Broker {
     /// A second connection to the same broker.
     pub(crate) async fn another(&self) -> Result<Self> {
         Self::connect_with(self.address(), &self.0.transport.access).await
+    }
+
+    /// A second connection, which the proxy takes for an application's: it also gets uncommitted records.
+    pub(crate) async fn unfiltered(&self) -> Result<Self> {
+        let link = &self.0.transport;
+        let mut other =
+            Self::connect_as("rivven-backup-probe", &link.address, &link.access).await?;
+        other.0.transport.retries = link.retries;
+        // This connection has waited for missing rights already.
+        other.0.transport.access.wait = Duration::ZERO;
+        Ok(other)
     }
 
     /// Makes a broken connection an error at once.
@@ -232,6 +251,7 @@ pub(crate) fn partition(topic: &str, index: u32) -> Partition {
 
 /// Reconnects, unless the broker has lost records meanwhile.
 pub(crate) struct Link {
+    name: &'static str,
     address: String,
     access: Access,
     /// The first denial. All requests share one wait, or it would be repeated for each partition.
@@ -297,7 +317,7 @@ impl Link {
 
     async fn open(&self) -> Result<Connection> {
         let (address, tls) = (&self.address, self.access.tls.client_config()?);
-        let mut connection = Connection::open(address, tls, "rivven-backup", CONNECT)
+        let mut connection = Connection::open(address, tls, self.name, CONNECT)
             .await
             .with_context(|| format!("no connection to a broker at {address}: check the address, the TLS options such as --tls-ca, and that the broker runs"))?;
         if let Some(login) = &self.access.login {

@@ -16,6 +16,7 @@ use crate::archive::missed::Findings;
 use crate::archive::superseded::Superseded;
 use crate::broker::Broker;
 use crate::failure;
+use crate::format::point::rfc3339;
 use crate::format::selection::Selection;
 use crate::maintain::compact::compact;
 use crate::maintain::prune::Pruner;
@@ -40,6 +41,7 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         mut created,
         incomplete,
         left_out,
+        held_since,
     } = create::run(&mut broker, archive, &options).await?;
     drop(broker);
     let mut text = format!(
@@ -103,6 +105,13 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
     for (field, label, message) in warnings {
         write!(text, "\n{label}: {message}")?;
         (result[field], brief[field]) = (json!(message), json!(message));
+    }
+    if let Some(until) = held_since.map(rfc3339) {
+        write!(
+            text,
+            "\nan open transaction holds back newer records, so it is complete only until {until}"
+        )?;
+        (result["until"], brief["until"]) = (json!(until), json!(until));
     }
     if let Some(unsaved) = unsaved {
         (result["missed"], brief["missed"]) = (json!(unsaved), json!(unsaved));

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use super::admission;
+use super::{admission, held};
 use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
@@ -118,6 +118,8 @@ pub(crate) struct Outcome {
     pub incomplete: Vec<String>,
     /// The topics that the broker has and the archive does not.
     pub left_out: Vec<String>,
+    /// An open transaction has held back records from this time on.
+    pub held_since: Option<DateTime<Utc>>,
 }
 
 pub(crate) async fn run(
@@ -177,6 +179,8 @@ async fn attempt(
     manifest.point.groups = live::groups(broker, choice, &saved.groups, &mut incomplete).await?;
     let live = Live::read(broker, choice, saved.topics.keys().collect()).await?;
     manifest.notes.unselected = Some(live.unselected(choice));
+    let held = held::oldest(&mut broker.unfiltered().await?, &live, manifest.notes.began).await?;
+    manifest.notes.held_since = held.map(|held| held.since);
 
     admission::refuse_replaced(archive, identity, broker, (&saved, &live)).await?;
     let mut losses = loss::find(broker, &saved, &live).await?;
@@ -278,6 +282,7 @@ async fn attempt(
         created,
         left_out: left_out.filter(|name| !has_other_schedule(name)).collect(),
         incomplete: run.incomplete,
+        held_since: manifest.notes.held_since,
     }))
 }
 

@@ -3,3 +3,4 @@
 mod admission;
 pub mod create;
 pub(crate) mod follow;
+mod held;

@@ -214,6 +214,7 @@ impl State {
         next: Self,
         wanted: DateTime<Utc>,
     ) -> Result<()> {
+        let held_since = next.bases.iter().filter_map(|it| it.notes.held_since).min();
         for (name, later) in next.topics {
             let topic = self.topics.entry(name.clone()).or_default();
             let known = topic.partitions.len();
@@ -246,7 +247,7 @@ impl State {
                 );
             } else if self.partitions().all(|(_, history)| history.closed) {
                 // Otherwise a partition was deleted or lost, and the next restore point says nothing on it.
-                self.until = Some(wanted);
+                self.until = self.until.max(held_since.or(Some(wanted)));
             }
         }
         self.until = self.until.min(Some(wanted));

@@ -1,6 +1,7 @@
 //! A released broker on loopback.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use chrono::Utc;
 use rivven_backup::Record;
@@ -110,7 +111,11 @@ impl Released {
 
     /// All that a consumer gets who reads every partition from its beginning.
     pub async fn everything(&self) -> Everything {
-        let mut client = self.client().await;
+        Self::everything_at(self.running.address).await
+    }
+
+    pub async fn everything_at(address: SocketAddr) -> Everything {
+        let mut client = Client::connect(&address.to_string()).await.unwrap();
         let mut everything = Everything::new();
         for topic in client.list_topics().await.unwrap() {
             for partition in 0..client.get_metadata(&topic).await.unwrap().1 {

@@ -19,11 +19,13 @@ mod earlier;
 mod encrypted;
 mod expired;
 mod generations;
+mod load;
 mod losses;
 mod made;
 mod missed;
 mod mistakes;
 mod others;
+mod pod;
 mod rebuilds;
 mod released;
 

@@ -1,11 +1,11 @@
 //! One round of the follower.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chrono::Utc;
+use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::Denied;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,9 +20,10 @@ use crate::broker::live::{self, Live, LiveTopic, keeps_newest};
 use crate::broker::reader::Reader;
 use crate::broker::{Broker, Refused};
 use crate::failure;
+use crate::format::point::RecordId;
 use crate::format::selection::Selection;
-use crate::save::admission;
 use crate::save::create::{self, Options};
+use crate::save::{admission, held};
 use crate::state::changes::Changes;
 use crate::state::loss;
 use crate::state::{History, State};
@@ -31,6 +32,10 @@ use crate::state::{History, State};
 const ROUNDS_PER_CHECK: u32 = 6;
 /// Each group takes a request, so very many are not read in every round.
 const GROUPS_PER_SECOND: u64 = 100;
+/// A round reads for so long. A backlog is left to the next, so that it delays no other partition.
+const READING: Duration = Duration::from_secs(3);
+/// An older record after a partition's end was not merely being written.
+const WRITING: TimeDelta = TimeDelta::seconds(2);
 const SUPERSEDED: &str = "a rebuild has replaced this broker, so restores leave out its new records: stop the broker, or restart this follower if the rebuild was abandoned";
 
 pub(crate) struct Settings {
@@ -40,6 +45,33 @@ pub(crate) struct Settings {
     pub choice: Selection,
     pub identity: Identity,
     pub confirm_loss: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Round {
+    Succeeded,
+    /// It has left a backlog.
+    Continues,
+    Failed,
+}
+
+/// How far a round has read.
+struct Reach {
+    began: DateTime<Utc>,
+    /// All records that were acknowledged before this time were read. `None`: that is unknown.
+    complete: Option<DateTime<Utc>>,
+    has_backlog: bool,
+    held_back: Option<String>,
+}
+
+/// A partition that a round reads.
+struct Cursor<'a> {
+    of: (&'a str, u32),
+    topic: &'a LiveTopic,
+    reader: Reader,
+    /// The last record that is saved or read, and the offset up to which all are.
+    behind: (Option<RecordId>, u64),
+    seen: u64,
 }
 
 pub(crate) struct Follower {
@@ -52,6 +84,8 @@ pub(crate) struct Follower {
     is_superseded: bool,
     /// Dropped after any failure. As long as a connection stays open, the broker is the same.
     broker: Option<Broker>,
+    /// The second connection to `broker`.
+    unfiltered: Option<Broker>,
     saved: State,
     /// The restore points at the time when `saved` was loaded.
     points: Vec<String>,
@@ -63,8 +97,14 @@ pub(crate) struct Follower {
     /// How far partitions were read that end without a record, as after a transaction. The journal does
     /// not have that, and the deletion of these offsets is no loss.
     read_to: HashMap<(String, u32), u64>,
+    /// The same for this connection only, on which these offsets need not be searched again.
+    passed: HashMap<(String, u32), Range<u64>>,
+    /// The partition at which the last round failed. It is read last.
+    failing: Option<(String, u32)>,
     /// The last step that was written did not complete a round.
     is_unfinished: bool,
+    /// `changes` leave out records from before their round.
+    is_partial: bool,
     rounds: u32,
     groups_due: Instant,
     /// What the current round could not save.
@@ -80,42 +120,55 @@ impl Follower {
             generation: None,
             is_superseded: false,
             broker: None,
+            unfiltered: None,
             saved: State::default(),
             points: Vec::new(),
             is_compared: false,
             changes: Changes::default(),
             missed: Vec::new(),
             read_to: HashMap::new(),
+            passed: HashMap::new(),
+            failing: None,
             is_unfinished: false,
+            is_partial: false,
             rounds: 0,
             groups_due: Instant::now(),
             problems: Vec::new(),
         }
     }
 
-    /// Saves what is new, reports the outcome, and says whether it has caught up.
-    pub(super) async fn round(&mut self) -> bool {
+    /// Saves what is new, and reports the outcome.
+    pub(super) async fn round(&mut self) -> Round {
         let began = Instant::now();
         self.problems.clear();
         let outcome = self.try_round().await;
-        let caught_up = matches!(outcome, Ok(true));
-        if let Err(error) = outcome {
-            self.problems.insert(0, failure::describe(&error));
+        if let Err(error) = &outcome {
+            self.problems.insert(0, failure::describe(error));
         }
+        let reach = outcome.ok();
         let error = (!self.problems.is_empty()).then(|| failure::one_line(&self.problems));
         self.status.send_modify(|status| {
-            if caught_up {
+            if let Some(reach) = &reach
+                && let Some(complete) = reach.complete
+            {
+                let lag = reach.began - complete.max(self.saved.until.unwrap_or(complete));
                 status.recoverable_until = self.saved.until;
                 status.caught_up = began;
+                status.lag = lag.to_std().unwrap_or_default();
+                report("held back", &mut status.held_back, reach.held_back.clone());
                 let left_out: Vec<_> = self.saved.unsaved_topics().collect();
                 status.left_out = Some(failure::short_list(left_out.iter()));
             }
             report("error", &mut status.error, error);
         });
-        caught_up
+        match reach {
+            Some(reach) if reach.has_backlog => Round::Continues,
+            Some(reach) if reach.complete.is_some() => Round::Succeeded,
+            _ => Round::Failed,
+        }
     }
 
-    async fn try_round(&mut self) -> Result<bool> {
+    async fn try_round(&mut self) -> Result<Reach> {
         // First, and without the broker: this may be the only copy of these records.
         self.upload().await?;
         let mut broker = self.broker.take();
@@ -203,6 +256,7 @@ impl Follower {
         // The records of a later generation would look lost.
         ensure!(archive.is_current().await?, SUPERSEDED);
         self.saved = saved;
+        self.passed.clear();
         (self.points, self.is_compared) = (points, false);
         if let Some(why) = &self.saved.broken {
             eprintln!("warning: {why}; what the broker still has is saved again");
@@ -213,6 +267,8 @@ impl Follower {
 
     async fn connect(&mut self) -> Result<Broker> {
         self.is_compared = false;
+        self.unfiltered = None;
+        self.passed.clear();
         let mut broker = Broker::connect_with(&self.settings.broker, &self.settings.access)
             .await?
             .without_retries();
@@ -233,8 +289,7 @@ impl Follower {
         Ok(broker)
     }
 
-    /// Says whether everything was read.
-    async fn read(&mut self, archive: &Archive, broker: &mut Broker) -> Result<bool> {
+    async fn read(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Reach> {
         if self.saved.bases.is_empty() {
             let options = Options {
                 identity: Some(&self.settings.identity),
@@ -261,23 +316,22 @@ impl Follower {
         self.changes
             .add_layout(&self.saved, &live, &self.settings.choice)?;
         self.changes.add_starts(&self.saved, &live);
-        let mut is_complete = true;
-        for (name, topic) in &live.topics {
-            for number in 0..topic.bounds.len().try_into()? {
-                let read = self.read_partition(broker, (name, number), topic).await;
-                match read.with_context(|| format!("{name}/{number} is not saved")) {
-                    Err(error) if error.is::<Refused>() || error.is::<Denied>() => {
-                        self.problems.push(failure::describe(&error));
-                        is_complete = false;
-                    }
-                    read => read?,
-                }
-            }
+        let unfiltered = match self.unfiltered.take() {
+            Some(unfiltered) => unfiltered,
+            None => broker.unfiltered().await?,
+        };
+        let mut reach = self.read_partitions(broker, &live, began).await?;
+        let unfiltered = self.unfiltered.insert(unfiltered);
+        if let Some(held) = held::oldest(unfiltered, &live, began).await? {
+            reach.complete = reach.complete.min(Some(held.since));
+            reach.held_back = (began - held.since > WRITING).then(|| held.to_string());
         }
         let choice = &self.settings.choice;
         self.problems.extend(live.unmatched(choice));
-        if !self.changes.is_empty() || self.is_unfinished && is_complete {
-            self.changes.step.complete = is_complete.then_some(began);
+        let is_whole = reach.complete == Some(began);
+        if !self.changes.is_empty() || self.is_unfinished && is_whole {
+            self.changes.step.complete = reach.complete;
+            self.is_partial = !is_whole;
             self.changes.step.choice.clone_from(choice);
             self.changes.add_settings(&self.saved, &live)?;
             if self.groups_due <= Instant::now() {
@@ -288,7 +342,7 @@ impl Follower {
                 self.changes.add_groups(&self.saved.groups, groups, choice);
             }
         }
-        Ok(is_complete)
+        Ok(reach)
     }
 
     fn deleted_unsaved(&self, live: &Live) -> Vec<Missed> {
@@ -385,40 +439,111 @@ impl Follower {
         Ok(losses)
     }
 
-    async fn read_partition(
+    /// Reads a page of each partition in turn.
+    async fn read_partitions(
         &mut self,
         broker: &mut Broker,
-        of: (&str, u32),
-        topic: &LiveTopic,
-    ) -> Result<()> {
+        live: &Live,
+        began: DateTime<Utc>,
+    ) -> Result<Reach> {
+        let cursors = live
+            .partitions()
+            .map(|(of, _)| self.cursor(of, &live.topics[of.0]));
+        let mut cursors: VecDeque<_> = cursors.collect();
+        if let Some((topic, number)) = self.failing.take() {
+            let is_failing = |cursor: &Cursor<'_>| cursor.of == (topic.as_str(), number);
+            cursors.make_contiguous().sort_by_key(is_failing);
+        }
+        let (mut complete, started) = (Some(began), Instant::now());
+        loop {
+            for _ in 0..cursors.len() {
+                let Some(mut cursor) = cursors.pop_front() else {
+                    break;
+                };
+                let (name, number) = cursor.of;
+                let read = self.read_page(broker, &mut cursor).await;
+                match read.with_context(|| format!("{name}/{number} is not saved")) {
+                    Ok(true) => cursors.push_back(cursor),
+                    Ok(false) => self.problems.extend(cursor.reader.skipped()),
+                    Err(error) if error.is::<Refused>() || error.is::<Denied>() => {
+                        self.problems.push(failure::describe(&error));
+                        complete = None;
+                    }
+                    Err(error) => {
+                        self.failing = Some((name.to_owned(), number));
+                        return Err(error);
+                    }
+                }
+            }
+            if cursors.is_empty() || started.elapsed() >= READING {
+                break;
+            }
+        }
+        for cursor in &cursors {
+            // The records behind it were acknowledged after its time, unless a clock has jumped.
+            let last = cursor.behind.0.map(|last| last.timestamp);
+            let time = last.and_then(DateTime::from_timestamp_millis);
+            complete = complete.min(time.filter(|time| *time <= Utc::now()));
+            self.problems.extend(cursor.reader.skipped());
+        }
+        Ok(Reach {
+            began,
+            complete,
+            has_backlog: !cursors.is_empty(),
+            held_back: None,
+        })
+    }
+
+    fn cursor<'a>(&self, of: (&'a str, u32), topic: &'a LiveTopic) -> Cursor<'a> {
         let (start, end) = topic.bounds[of.1 as usize];
         let history = self.saved.partition(of);
-        let mut behind = history.map_or((None, 0), |history| (history.last, history.end));
+        let behind = history.map_or((None, 0), |history| (history.last, history.end));
         let from = history
             .map_or(0, |history| resume_at(history, end))
             .max(start);
-        let mut reader = Reader::new(of, from, end, behind.0.map(|last| last.timestamp));
-        let mut seen = from.max(behind.1).max(self.read_to(of));
-        loop {
-            if self.changes.body.is_full() {
-                self.upload().await?;
-            }
-            let page = reader.next(broker).await?;
-            let next = page.first().map_or(end, |record| record.offset);
-            self.note_unseen(broker, (of, topic), seen..next).await?;
-            if page.is_empty() {
-                if seen < end {
-                    self.read_to.insert((of.0.to_owned(), of.1), end);
-                }
-                self.problems.extend(reader.skipped());
-                return Ok(());
-            }
-            let chunk = self.changes.body.add(of.1, behind, page)?;
-            behind = (Some(chunk.last), chunk.last.next());
-            seen = chunk.last.next();
-            self.changes.add_topic(of.0, topic)?;
-            self.changes.step.add(of.0, Change::Records(chunk));
+        let seen = from.max(behind.1).max(self.read_to(of));
+        // As in `resume_at`, the last offset is read again.
+        let passed = self.passed.get(&(of.0.to_owned(), of.1));
+        let passed = passed.filter(|passed| passed.contains(&from) && passed.end <= end);
+        let from = passed.map_or(from, |passed| passed.end - 1);
+        Cursor {
+            of,
+            topic,
+            reader: Reader::new(of, from, end, behind.0.map(|last| last.timestamp)),
+            behind,
+            seen,
         }
+    }
+
+    /// Returns whether more is left to read.
+    async fn read_page(&mut self, broker: &mut Broker, cursor: &mut Cursor<'_>) -> Result<bool> {
+        let Cursor { of, topic, .. } = *cursor;
+        let end = topic.bounds[of.1 as usize].1;
+        if self.changes.body.is_full() {
+            self.upload().await?;
+        }
+        let page = cursor.reader.next(broker).await?;
+        let next = page.first().map_or(end, |record| record.offset);
+        self.note_unseen(broker, (of, topic), cursor.seen..next)
+            .await?;
+        if page.is_empty() {
+            let key = (of.0.to_owned(), of.1);
+            if cursor.seen < end {
+                self.read_to.insert(key.clone(), end);
+            }
+            // A record that is too large must be reported in each round.
+            let after_last = cursor.behind.0.map_or(0, RecordId::next);
+            if after_last < end && cursor.reader.skipped().is_none() {
+                self.passed.insert(key, after_last..end);
+            }
+            return Ok(false);
+        }
+        let chunk = self.changes.body.add(of.1, cursor.behind, page)?;
+        cursor.behind = (Some(chunk.last), chunk.last.next());
+        cursor.seen = chunk.last.next();
+        self.changes.add_topic(of.0, topic)?;
+        self.changes.step.add(of.0, Change::Records(chunk));
+        Ok(cursor.seen < end)
     }
 
     /// Writes what was read and is not saved yet.
@@ -435,7 +560,7 @@ impl Follower {
             self.missed.clear();
             self.reporter(&archive).missed().await?;
         }
-        self.is_unfinished = self.changes.step.complete.is_none();
+        self.is_unfinished = self.changes.step.complete.is_none() || self.is_partial;
         let entry = self
             .changes
             .write(&archive, identity.backup_name.as_deref())

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use futures::FutureExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use follower::Round;
 pub(crate) use follower::{Follower, Settings};
 pub(crate) use status::Status;
 
@@ -31,14 +32,14 @@ pub(crate) async fn follow(
     let rounds = async {
         loop {
             let (began, is_last) = (Instant::now(), stop.peek().is_some());
-            let succeeded = follower.round().await;
-            if is_last {
+            let round = follower.round().await;
+            if is_last && round != Round::Continues {
                 break;
             }
-            let pause = if succeeded {
-                interval
-            } else {
-                interval.min(RETRY)
+            let pause = match round {
+                Round::Succeeded => interval,
+                Round::Continues => Duration::ZERO,
+                Round::Failed => interval.min(RETRY),
             };
             tokio::select! {
                 () = sleep_until(began + pause) => {}

@@ -1,5 +1,7 @@
 //! What the follower reports on itself.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
@@ -14,8 +16,11 @@ use crate::state::loss;
 
 pub(crate) struct Status {
     pub(super) recoverable_until: Option<DateTime<Utc>>,
-    /// When the last round began that saved everything.
+    /// When the last successful round began,
     pub(super) caught_up: Instant,
+    /// and how old the oldest record was by then that it has not saved.
+    pub(super) lag: Duration,
+    pub(super) held_back: Option<String>,
     pub(super) error: Option<String>,
     pub(super) diverged: Option<String>,
     pub(super) superseded: Option<String>,
@@ -29,6 +34,8 @@ impl Status {
         Self {
             recoverable_until: None,
             caught_up: Instant::now(),
+            lag: Duration::ZERO,
+            held_back: None,
             error: None,
             diverged: None,
             superseded: None,
@@ -42,7 +49,8 @@ impl Status {
         json!({
             "percent": 0,
             "recoverableUntil": self.recoverable_until.map(rfc3339),
-            "behindSeconds": self.caught_up.elapsed().as_secs(),
+            "behindSeconds": (self.caught_up.elapsed() + self.lag).as_secs(),
+            "heldBack": self.held_back,
             "error": self.error,
             "diverged": self.diverged,
             "superseded": self.superseded,

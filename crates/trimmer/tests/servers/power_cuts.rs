@@ -5,7 +5,7 @@ use std::process::Command;
 
 use fastrand::Rng;
 use futures::future::join_all;
-use rivven_protocol::Request;
+use rivven_protocol::{Request, Response};
 use rivven_test_support::process::{Process, Signal};
 use rivven_test_support::seed::seed;
 use rivven_test_support::wait::{eventually, in_time};
@@ -86,12 +86,40 @@ async fn records_that_were_hidden_come_back_if_nobody_has_published_since() {
 #[derive(Default)]
 struct Load {
     acknowledged: [RefCell<Records>; PARTITIONS as usize],
+    /// What the readers have got.
+    seen: [RefCell<Records>; PARTITIONS as usize],
+    /// Retention may have deleted the records before these offsets.
+    first: [Cell<u64>; PARTITIONS as usize],
     total: Cell<usize>,
+    total_seen: Cell<usize>,
     progress: Notify,
     ignores_answers: Cell<bool>,
 }
 
 impl Load {
+    /// Reads each new record as soon as the proxy shows it, until a request fails.
+    async fn follow(&self, mut client: Client, partition: u32) -> std::io::Result<()> {
+        let seen = &self.seen[partition as usize];
+        loop {
+            let offset = seen.borrow().keys().next_back().map_or(0, |last| last + 1);
+            let request = Request::Consume {
+                topic: TOPIC.into(),
+                partition,
+                offset,
+                max_messages: 100,
+                isolation_level: None,
+                max_wait_ms: Some(1000),
+            };
+            if let Response::Messages { messages } = client.send(request).await?
+                && !self.ignores_answers.get()
+            {
+                self.total_seen.set(self.total_seen.get() + messages.len());
+                let records = messages.iter().map(|it| (it.offset, it.value.to_vec()));
+                seen.borrow_mut().extend(records);
+            }
+        }
+    }
+
     /// Publishes, commits offsets and deletes old records, until a request fails.
     async fn produce(&self, mut client: Client, mut rng: Rng) -> std::io::Result<()> {
         loop {
@@ -124,6 +152,7 @@ impl Load {
                 .await?;
             if rng.u8(..8) == 0 {
                 let first = offset.saturating_sub(RETAINED);
+                self.first[partition as usize].update(|known| known.max(first));
                 acknowledged.replace_with(|records| records.split_off(&first));
                 client.delete_before(partition, first).await?;
             }
@@ -146,7 +175,15 @@ async fn random_cuts(kind: &str) {
     for cut in 1..=cuts {
         let stop_disk = disk.prepare_cut();
         load.ignores_answers.set(false);
-        let clients = join_all((0..PRODUCERS).map(|_| Client::new(&pod))).await;
+        let proxy = pod.proxy().await;
+        let address = proxy.address;
+        let clients = join_all((0..PRODUCERS).map(|_| Client::at(address))).await;
+        let readers = join_all((0..PARTITIONS).map(|_| Client::at(address))).await;
+        let readers = join_all(
+            (0..)
+                .zip(readers)
+                .map(|(partition, client)| load.follow(client, partition)),
+        );
         let producers = join_all(
             clients
                 .into_iter()
@@ -167,9 +204,9 @@ async fn random_cuts(kind: &str) {
                 load.ignores_answers.set(true);
                 tokio::task::spawn_blocking(stop_disk).await.unwrap();
             }
-            drop(containers);
+            drop((containers, proxy));
         };
-        tokio::join!(producers, cut_power);
+        tokio::join!(producers, readers, cut_power);
         disk.reboot().await;
 
         let repaired = repair(&disk.path);
@@ -184,6 +221,17 @@ async fn random_cuts(kind: &str) {
                 "cut {cut}, partition {partition}, repaired: {repaired}"
             );
             cell.replace(acknowledged);
+            let (cell, first) = (
+                &load.seen[partition as usize],
+                &load.first[partition as usize],
+            );
+            let seen = cell.take().split_off(&first.get());
+            let gone = client.missing(partition, &seen).await;
+            assert_eq!(
+                gone, 0,
+                "cut {cut} took back records that a reader of partition {partition} had got"
+            );
+            cell.replace(seen);
         }
         repairs.push(repaired);
     }
@@ -195,9 +243,10 @@ async fn random_cuts(kind: &str) {
                 .count()
         });
     println!(
-        "{kind}: {cuts} power cuts, {} acknowledged records, none lost, no offset reused; \
+        "{kind}: {cuts} power cuts, {} acknowledged records and {} that readers had got, none lost, no offset reused; \
          cuts that left a wrong index: {indexes}, incomplete records: {ends}, a hole: {holes}",
-        load.total.get()
+        load.total.get(),
+        load.total_seen.get()
     );
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
@@ -20,7 +21,11 @@ pub struct Client(TcpStream);
 
 impl Client {
     pub async fn new(pod: &Pod) -> Self {
-        let mut client = Self(TcpStream::connect(pod.address()).await.unwrap());
+        Self::at(pod.address()).await
+    }
+
+    pub async fn at(address: SocketAddr) -> Self {
+        let mut client = Self(TcpStream::connect(address).await.unwrap());
         client.0.set_nodelay(true).unwrap();
         let hello = Request::Handshake {
             protocol_version: PROTOCOL_VERSION,

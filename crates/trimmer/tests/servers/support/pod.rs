@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rivven_test_support::process::{Process, Signal, address, output};
+use rivven_test_support::proxy::Proxy;
 use rivven_test_support::servers::{Addresses, configure_broker, released_broker};
 use rivven_test_support::wait::until;
 use serde::Deserialize;
@@ -87,6 +88,10 @@ impl Pod {
         })
         .await;
         broker
+    }
+
+    pub async fn proxy(&self) -> Proxy {
+        Proxy::start_before(PROGRAM, self.addresses, &self.data, &[]).await
     }
 
     pub async fn trimmer(&self) -> Process {

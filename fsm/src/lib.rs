@@ -13,6 +13,7 @@
 pub mod access;
 pub mod backup;
 pub mod certificate;
+pub mod change;
 pub mod cluster;
 mod compat;
 pub mod connect;

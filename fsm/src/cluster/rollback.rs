@@ -118,7 +118,7 @@ pub const fn is_first_pod(created_after_claim: TimeDelta, has_run: bool) -> bool
 
 /// The annotation `rivven.io/upgrade-from`. It is written together with the pod template of a newer
 /// version, and removed when a container has started on that template.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeFrom {
     version: String,
     /// The revision of the pod that ran before the upgrade.

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::common::Random;
 use crate::common::connects::{Actor, ConnectWorld, a_connect, connector, wanted};
 use crate::common::now;
-use crate::common::world::Random;
 use rivven_fsm::cluster::{self, Container};
 use rivven_fsm::connect::placement::FIRST_JOB;
 use rivven_fsm::connect::{

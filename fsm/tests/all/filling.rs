@@ -1,14 +1,17 @@
 //! Filling disks: how they are reported, and how volumes expand automatically.
 
+use crate::common::Random;
 use crate::common::situations::{never, rolling};
-use crate::common::world::{ACTORS, Actor, Random, World};
 use crate::common::{State, now};
+use crate::sequences::cluster::{Cluster, RELEASED, replicas};
+use crate::sequences::run::{Run, Turn};
+use crate::sequences::world::SETTLE;
 use chrono::TimeDelta;
 use rivven_fsm::cluster::plan::storage;
 use rivven_fsm::cluster::{
     AutoExpand, Claim, Figures, Observation, Resize, Step, Usage, decide, volume,
 };
-use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason};
+use rivven_fsm::{ConditionStatus, ConditionType, Reason};
 
 const GIB: u64 = 1 << 30;
 
@@ -402,69 +405,68 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
 }
 
 /// With actors in any order, no volume grows because of outdated usage or beyond the maximum, and none
-/// stays too full if it may grow. The simulation checks the first rule at each step.
+/// stays too full if it may grow.
 #[test]
 fn auto_expansion_converges_in_any_order_of_events() {
-    let (mut growths, runs) = (0, 600);
-    for seed in 0..runs {
+    let starts = [RELEASED, replicas(1), replicas(2), replicas(3)]
+        .map(|it| Run::<Cluster>::after(&[it, SETTLE]));
+    let runs = crate::seed::sample(600);
+    let mut growths = 0;
+    for (seed, start) in (0..u64::from(runs)).zip(starts.iter().cycle()) {
         let mut random = Random(seed);
-        let mut world = World::new(1 + u32::try_from(random.below(3)).unwrap_or(0));
-        world.online = random.below(3) > 0;
+        let mut run = start.clone();
         let max = 2 + random.below(40);
-        world.auto = Some(auto(50 + u32::try_from(random.below(46)).unwrap_or(0), max));
-        for round in 0..160 {
-            if round == 20 {
-                world.written = random.below(50 * GIB);
+        let at_percent = 50 + random.below(46);
+        run.world.objects.auto_expand = Some(auto(u32::try_from(at_percent).unwrap(), max));
+        run.world.written = random.below(50 * GIB);
+        let sizes = |run: &Run<Cluster>| {
+            run.world
+                .objects
+                .claims()
+                .filter_map(|it| it.capacity)
+                .collect::<Vec<_>>()
+        };
+        // The file system reserves a part of the volume.
+        let is_full = |run: &Run<Cluster>, size: &u64| {
+            run.world.written * 100 >= size / 100 * 97 * at_percent
+        };
+        for period in 0..8 {
+            if period == 4 && seed % 5 == 0 {
+                run.world.objects.auto_expand = None;
             }
-            if round == 80 && seed % 5 == 0 {
-                world.auto = None;
-            }
-            for _ in 0..ACTORS.len() {
-                match ACTORS[usize::try_from(random.below(4)).unwrap_or(0)] {
-                    Actor::Operator => drop(
-                        world
-                            .operate()
-                            .unwrap_or_else(|why| panic!("seed {seed}: {why}")),
-                    ),
-                    actor => world.act(actor),
+            for _ in 0..30 {
+                let before = sizes(&run);
+                let target = run
+                    .world
+                    .objects
+                    .claims()
+                    .filter_map(|it| it.grows_to)
+                    .max();
+                for step in run.random_round(&mut random) {
+                    if matches!(step, Step::RecordGrowth { bytes, .. } if bytes > target) {
+                        assert!(before.iter().any(|it| is_full(&run, it)), "seed {seed}");
+                        growths += 1;
+                    }
                 }
             }
+            run.settle();
+            // Clouds allow an expansion only every six hours.
+            run.turn(Turn::Minutes(400));
         }
-        let sizes: Vec<u64> = world
-            .claims
-            .iter()
-            .flatten()
-            .filter_map(|claim| claim.capacity)
-            .collect();
+        run.assert_safe(format_args!("seed {seed}"));
+        let has_limit = run.world.objects.auto_expand.is_some();
+        for size in sizes(&run) {
+            assert!(size <= max * GIB, "seed {seed}: {size}");
+            assert!(
+                !has_limit || size == max * GIB || !is_full(&run, &size),
+                "seed {seed}: {size}"
+            );
+        }
         assert!(
-            sizes.iter().all(|size| *size <= max * GIB),
-            "seed {seed}: {sizes:?}"
+            has_limit || run.world.objects.claims().all(|it| it.grows_to.is_none()),
+            "seed {seed}"
         );
-        assert!(
-            !world.is_full() || sizes.iter().all(|size| *size == max * GIB),
-            "seed {seed}: {world:#?}"
-        );
-        assert_eq!(
-            world.recorded,
-            Some(Phase::Ready),
-            "seed {seed}: {world:#?}"
-        );
-        let notes = world
-            .claims
-            .iter()
-            .flatten()
-            .filter_map(|claim| claim.grows_to)
-            .count();
-        assert!(
-            world.auto.is_some() || notes == 0,
-            "seed {seed}: {world:#?}"
-        );
-        growths += world
-            .steps
-            .iter()
-            .filter(|step| matches!(step, Step::RecordGrowth { .. }))
-            .count();
     }
     println!("disks that fill: runs: {runs}, growths: {growths}");
-    assert!(growths > 300, "{growths}");
+    assert!(growths > runs / 2, "{growths}");
 }

@@ -8,10 +8,11 @@ use crate::common::backups::{a_backup, later, saved};
 use crate::common::connects::{Actor, ConnectWorld, connector, ready_cluster};
 use crate::common::now;
 use crate::common::topics::TopicWorld;
-use crate::common::world::{ACTORS, SIZE, World};
-use rivven_fsm::cluster::{
-    self, AutoExpand, Candidate, ReclaimPolicy, RequestedSpec, Step, admit, quantity,
-};
+use crate::sequences::cluster::state::GIB;
+use crate::sequences::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas};
+use crate::sequences::run::Run;
+use crate::sequences::world::SETTLE;
+use rivven_fsm::cluster::{self, AutoExpand, Step, quantity};
 use rivven_fsm::connect::placement::FIRST_JOB;
 use rivven_fsm::{Cause, Decision, Phase, Reason, backup, topic};
 
@@ -60,22 +61,30 @@ impl Trace {
         }
     }
 
-    /// Lets every actor have its turn, in order, `rounds` times.
-    fn cluster(&mut self, world: &mut World, rounds: usize) {
-        for _ in 0..rounds {
-            if world.gone {
-                self.happens("the object is gone");
-                return;
-            }
-            let decision = world.operate();
-            assert!(decision.is_ok(), "{decision:?}");
-            if let Ok(decision) = decision {
-                self.look(&decision);
-            }
-            for actor in ACTORS {
-                world.act(actor);
-            }
+    /// Lets these events happen, and then everybody act in turn. Returns the operator's steps.
+    fn cluster(
+        &mut self,
+        run: &mut Run<Cluster>,
+        events: &[(&'static str, u32)],
+        rounds: usize,
+    ) -> Vec<Step> {
+        for (name, n) in events {
+            self.happens(&name.replace("{n} + 1", &(n + 1).to_string()));
         }
+        run.script(events);
+        let mut steps = Vec::new();
+        for _ in 0..rounds {
+            if run.is_gone {
+                self.happens("the object is gone");
+                break;
+            }
+            let decision = run.reconcile(None);
+            self.look(&decision);
+            steps.extend(decision.steps);
+            run.react();
+        }
+        run.assert_safe(&self.text);
+        steps
     }
 
     fn topic(&mut self, world: &mut TopicWorld, looks: usize) {
@@ -115,18 +124,22 @@ impl Trace {
     }
 }
 
-/// A cluster that was provisioned a while ago.
-fn serving(replicas: u32) -> World {
-    let mut world = World::new(replicas);
-    Trace::default().cluster(&mut world, 10);
-    world.steps.clear();
-    world
+fn serving(brokers: u32) -> Run<Cluster> {
+    Run::after(&[replicas(brokers), SETTLE])
+}
+
+fn released() -> Run<Cluster> {
+    Run::after(&[RELEASED, SETTLE])
 }
 
 #[track_caller]
-fn assert_capacity(world: &World, bytes: u64) {
-    let mut claims = world.claims.iter().flatten();
-    assert!(claims.all(|claim| claim.capacity == Some(bytes)));
+fn assert_capacity(run: &Run<Cluster>, bytes: u64) {
+    assert!(
+        run.world
+            .objects
+            .claims()
+            .all(|claim| claim.capacity == Some(bytes))
+    );
 }
 
 #[test]
@@ -141,192 +154,134 @@ fn capacities_are_written_in_the_largest_exact_unit() {
 fn three_brokers_are_provisioned() {
     let mut trace = Trace::default();
     trace.happens("a cluster of three is created");
-    trace.cluster(&mut World::new(3), 10);
+    trace.cluster(&mut Run::after(&[]), &[], 12);
     trace.is_golden("cluster-provisioning.txt");
 }
 
 #[test]
 fn three_brokers_are_upgraded_one_at_a_time() {
-    let (mut trace, mut world) = (Trace::default(), serving(3));
-    trace.happens("the spec asks for another image");
-    world.want("r2");
-    trace.cluster(&mut world, 20);
-    let restarts: Vec<u32> = world
-        .steps
-        .iter()
-        .filter_map(|step| {
-            if let Step::RestartPod { ordinal, .. } = step {
-                Some(*ordinal)
-            } else {
-                None
-            }
-        })
-        .collect();
-    assert_eq!(restarts.len(), 3, "{restarts:?}");
+    let mut trace = Trace::default();
+    let steps = trace.cluster(&mut serving(3), &[SETTING], 30);
+    assert_eq!(
+        steps.iter().filter(|it| it.name() == "RestartPod").count(),
+        3
+    );
     trace.is_golden("cluster-upgrade.txt");
 }
 
 #[test]
 fn a_single_broker_is_upgraded() {
-    let (mut trace, mut world) = (Trace::default(), serving(1));
-    trace.happens("the spec asks for another image");
-    world.want("r2");
-    trace.cluster(&mut world, 10);
+    let mut trace = Trace::default();
+    trace.cluster(&mut released(), &[SETTING], 10);
     trace.is_golden("cluster-upgrade-single.txt");
 }
 
 #[test]
+fn a_refused_pod_stops_no_broker() {
+    let mut trace = Trace::default();
+    let mut run = released();
+    assert_eq!(
+        trace.cluster(&mut run, &[("the pod outgrows its quota", 0)], 3),
+        []
+    );
+    trace.happens("the spec is set back");
+    run.world.spec.pod.exceeds_quota = false;
+    assert_eq!(trace.cluster(&mut run, &[], 3), []);
+    trace.is_golden("cluster-refused-pod.txt");
+}
+
+#[test]
 fn rollout_of_a_broken_image_halts_and_is_reverted() {
-    let (mut trace, mut world) = (Trace::default(), serving(3));
-    trace.happens("the spec asks for an image whose broker ends at once");
-    world.broken = vec!["r2".to_owned()];
-    world.want("r2");
-    trace.cluster(&mut world, 10);
-    trace.happens("the image is set back");
-    world.want("r1");
-    trace.cluster(&mut world, 15);
+    let mut trace = Trace::default();
+    let mut run = serving(3);
+    trace.cluster(&mut run, &[CRASH], 10);
+    trace.cluster(&mut run, &[("the last change is reverted", 0)], 15);
     trace.is_golden("cluster-broken-image.txt");
 }
 
 #[test]
 fn online_expansion_restarts_no_broker() {
-    let (mut trace, mut world) = (Trace::default(), serving(3));
-    let pods: Vec<String> = world
-        .pods
-        .iter()
-        .flatten()
-        .map(|pod| pod.uid.clone())
-        .collect();
-    trace.happens("the spec asks for volumes twice as large");
-    world.size = 2 * SIZE;
-    trace.cluster(&mut world, 10);
-    let after: Vec<String> = world
-        .pods
-        .iter()
-        .flatten()
-        .map(|pod| pod.uid.clone())
-        .collect();
-    assert_eq!(pods, after, "no broker is restarted");
-    assert_capacity(&world, 2 * SIZE);
+    let mut trace = Trace::default();
+    let mut run = serving(3);
+    trace.cluster(&mut run, &[STORAGE], 10);
+    assert_eq!(run.world.pods_created, 3, "no broker is restarted");
+    assert_capacity(&run, 2 * GIB);
     trace.is_golden("cluster-storage-growth.txt");
 }
 
 #[test]
 fn offline_expansion_stops_the_broker() {
-    let (mut trace, mut world) = (Trace::default(), serving(1));
-    world.online = false;
-    trace.happens("the spec asks for a volume twice as large");
-    world.size = 2 * SIZE;
-    trace.cluster(&mut world, 12);
-    assert_capacity(&world, 2 * SIZE);
+    let mut trace = Trace::default();
+    let mut run = released();
+    trace.cluster(&mut run, &[STORAGE], 14);
+    assert_capacity(&run, 2 * GIB);
     trace.is_golden("cluster-storage-growth-offline.txt");
 }
 
 #[test]
 fn filling_volume_expands_automatically() {
-    let (mut trace, mut world) = (Trace::default(), serving(1));
-    (world.online, world.auto) = (
-        false,
-        Some(AutoExpand {
-            at_percent: 80,
-            max_bytes: 3 * SIZE,
-        }),
-    );
+    let mut trace = Trace::default();
+    let mut run = released();
     trace.happens("the broker writes, storage.autoExpand: {atPercent: 80, max: 3Gi}");
-    world.written = 2 * SIZE;
-    trace.cluster(&mut world, 30);
-    assert_capacity(&world, 3 * SIZE);
+    run.world.objects.auto_expand = Some(AutoExpand {
+        at_percent: 80,
+        max_bytes: 3 * GIB,
+    });
+    run.world.written = 2 * GIB;
+    trace.cluster(&mut run, &[], 30);
+    assert_capacity(&run, 3 * GIB);
     trace.is_golden("cluster-storage-auto-expand.txt");
 }
 
 #[test]
 fn failed_expansion_is_reported_and_reverted() {
-    let (mut trace, mut world) = (Trace::default(), serving(3));
-    trace.happens("the spec asks for more than the storage has");
-    (world.size, world.grows) = (9 * SIZE, false);
-    trace.cluster(&mut world, 6);
-    trace.happens("the size is set back");
-    world.size = SIZE;
-    trace.cluster(&mut world, 6);
+    let mut trace = Trace::default();
+    let mut run = serving(3);
+    trace.cluster(
+        &mut run,
+        &[("the storage cannot expand volumes", 0), STORAGE],
+        6,
+    );
+    trace.cluster(&mut run, &[("storage.size is halved", 0)], 6);
     trace.is_golden("cluster-storage-stuck.txt");
 }
 
 #[test]
-fn deletion_with_policy_retain_keeps_the_volumes() {
-    let (mut trace, mut world) = (Trace::default(), serving(2));
-    trace.happens("the cluster is deleted, reclaimPolicy Retain");
-    world.deletion = Some(ReclaimPolicy::Retain);
-    trace.cluster(&mut world, 10);
-    assert!(world.gone && world.claims.iter().flatten().count() == 2);
-    trace.is_golden("cluster-deletion-retain.txt");
-}
-
-#[test]
-fn deletion_with_policy_delete_deletes_the_volumes() {
-    let (mut trace, mut world) = (Trace::default(), serving(2));
-    trace.happens("the cluster is deleted, reclaimPolicy Delete");
-    world.deletion = Some(ReclaimPolicy::Delete);
-    trace.cluster(&mut world, 10);
-    assert!(world.gone && world.claims.iter().all(Option::is_none));
-    trace.is_golden("cluster-deletion-delete.txt");
-}
-
-/// A serving cluster whose partitions have two replicas.
-fn serving_records(replicas: u32, partitions: usize) -> World {
-    let mut world = serving(replicas);
-    world.replicates = true;
-    (0..partitions).for_each(|_| world.place(2));
-    world
+fn a_deletion_keeps_or_deletes_the_volumes() {
+    for (event, policy, claims) in [
+        ("the object is deleted", "retain", 2),
+        ("the object is deleted with its volumes", "delete", 0),
+    ] {
+        let mut trace = Trace::default();
+        let mut run = serving(2);
+        trace.cluster(&mut run, &[(event, 0)], 10);
+        assert!(run.is_gone && run.world.objects.claims().count() == claims);
+        trace.is_golden(&format!("cluster-deletion-{policy}.txt"));
+    }
 }
 
 #[test]
 fn two_brokers_join_and_are_given_replicas() {
-    let (mut trace, mut world) = (Trace::default(), serving_records(3, 4));
-    trace.happens("five brokers are asked for, rebalance: true");
-    (world.replicas, world.rebalance) = (5, true);
-    trace.cluster(&mut world, 25);
-    assert_eq!((world.voters.len(), world.moves.len()), (5, 0));
+    let mut trace = Trace::default();
+    let mut run = serving(3);
+    trace.cluster(&mut run, &[replicas(5), ("rebalance is set", 0)], 30);
+    assert!(run.world.members.voters.len() == 5 && run.world.objects.moves.is_empty());
     trace.is_golden("cluster-scale-out.txt");
 }
 
 #[test]
 fn two_brokers_are_drained_and_removed() {
-    let (mut trace, mut world) = (Trace::default(), serving_records(5, 5));
-    trace.happens("three brokers are asked for, scaleInPolicy Delete");
-    world.replicas = 3;
-    trace.cluster(&mut world, 40);
-    assert_eq!(
-        (world.voters.len(), world.claims.iter().flatten().count()),
-        (3, 3)
-    );
+    let mut trace = Trace::default();
+    let mut run = serving(5);
+    trace.cluster(&mut run, &[replicas(3)], 50);
+    assert!(run.world.members.voters.len() == 3 && run.world.objects.claims().count() == 3);
     trace.is_golden("cluster-scale-in.txt");
 }
 
 #[test]
 fn refused_scale_in_changes_nothing() {
-    let (mut trace, mut world) = (Trace::default(), serving_records(3, 2));
-    trace.happens("one broker is asked for, and partitions have two replicas");
-    let requested = |replicas| RequestedSpec {
-        replicas,
-        version: "0.1.0".to_owned(),
-        storage_bytes: 1 << 30,
-        storage_class: String::new(),
-        tls: false,
-        auth: false,
-        token: false,
-        problems: Vec::new(),
-        unsupported: Vec::new(),
-    };
-    world.admission = admit(&Candidate {
-        accepted: Some(requested(3)),
-        partitions: world.observe().partitions,
-        ..Candidate::first(requested(1), crate::common::clustered())
-    });
-    for refusal in world.admission.refusals() {
-        trace.happens(&format!("refused: {}: {}", refusal.reason, refusal.message));
-    }
-    trace.cluster(&mut world, 5);
-    assert!(world.steps.is_empty(), "{:?}", world.steps);
+    let mut trace = Trace::default();
+    assert_eq!(trace.cluster(&mut serving(3), &[replicas(1)], 5), []);
     trace.is_golden("cluster-scale-in-refused.txt");
 }
 

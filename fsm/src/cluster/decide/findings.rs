@@ -15,6 +15,7 @@ use crate::warning::{Warning, mention};
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Findings {
     pub retention: Option<Enforcement>,
     /// The expired records that are kept until a person confirms a restore.

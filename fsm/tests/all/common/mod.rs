@@ -12,7 +12,6 @@ pub mod invariants;
 pub mod restores;
 pub mod situations;
 pub mod topics;
-pub mod world;
 
 use std::sync::Arc;
 
@@ -398,4 +397,18 @@ pub fn phases() -> impl Iterator<Item = Option<Phase>> {
 /// Decides without predicting later steps (`Decision::plan`), which would slow exhaustive tests.
 pub fn next(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_next(observed, &Operations::default(), now)
+}
+
+/// A generator that gives the same numbers on every machine. A failing run prints its seed.
+#[derive(Clone, Debug)]
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, n: u64) -> u64 {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % n
+    }
 }

@@ -4,7 +4,7 @@ use std::any::type_name;
 
 use rivven_fsm::Phase::{self, Degraded, Pending, Provisioning, Ready, Scaling, Upgrading};
 use rivven_fsm::access::Confirmation;
-use rivven_fsm::{Kind, Reason, backup, cluster, connect, restore, topic, user};
+use rivven_fsm::{Kind, Reason, backup, change, cluster, connect, restore, topic, user};
 
 macro_rules! properties {
     ($($name:ident: $text:literal,)+) => {
@@ -37,6 +37,13 @@ properties! {
     VolumesFitSpec: "The spec in force never asks for a smaller volume or another storage class.",
     ReadableFormat: "The version rises by one release at a time, and falls only in a rollback or when forced.",
     HaltContainsDamage: "A revision that has failed reaches no further broker, and a halt restarts none of several.",
+    QuietUpgrade: "An upgrade of the operator restarts no healthy broker.",
+    CheckedFirst: "No running pod is stopped for one that a check refuses.",
+    RollbackKeepsAccess: "A rollback admits no client, and drops no login, that either spec keeps out.",
+    RollbackCanStart: "The only broker never returns to a pod that cannot start.",
+    RequestedRuns: "An idle object runs the requested spec, or its status says why not.",
+    AbortedStayHidden: "Only the spec takes the proxy away from a volume with aborted records.",
+    Invariants: "The decision for a cluster keeps the rules that the enumerated states are checked against.",
     FormsOnce: "A cluster is bootstrapped once, while all its brokers run.",
     OneBrokerAtATime: "No broker restarts while another does, and none that serves while another is down.",
     HandoverFirst: "The controller's leader hands over before it restarts.",
@@ -119,7 +126,48 @@ const GROUPS: &[Group] = &[
         steps: &["Apply"],
         transitions: &[(Ready, Upgrading)],
         guards: guards! {
-            PodCheckFailed => PodsCanStart,
+            PodCheckFailed => CheckedFirst,
+            ImageCheckFailed => CheckedFirst,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "containers",
+        checks: type_name::<change::Generation>,
+        steps: &["Apply"],
+        transitions: &[(Ready, Upgrading)],
+        guards: guards! {
+            PodsOutdated => QuietUpgrade,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "proxy",
+        checks: type_name::<cluster::optional_containers::Start>,
+        steps: &["Apply"],
+        transitions: &[(Degraded, Ready)],
+        guards: guards! {
+            TransactionsInUse => AbortedStayHidden,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "rollback",
+        checks: type_name::<change::Halt>,
+        steps: &["Apply"],
+        transitions: &[(Degraded, Ready)],
+        guards: guards! {
+            PrerequisiteMissing => RollbackCanStart,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "access",
+        checks: type_name::<change::Network>,
+        steps: &["Apply"],
+        transitions: &[(Degraded, Ready)],
+        guards: guards! {
+            RolloutHalted => RollbackKeepsAccess,
         },
     },
     Group {

@@ -2,7 +2,13 @@
 
 use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
 use rivven_fsm::access::Confirmation;
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::change::{
+    Answers, Ask, Facts, Halt, History, JobProgress, Proposal, Revision, Variant, Workload, choose,
+};
+use rivven_fsm::cluster::image_check::ImageCheck;
+use rivven_fsm::cluster::pod_check::DryRun;
+use rivven_fsm::cluster::rollback::Release;
+use rivven_fsm::cluster::{Admission, Presence};
 use rivven_fsm::connect::guards::GUARDS;
 use rivven_fsm::connect::placement::FIRST_JOB;
 use rivven_fsm::connect::{Findings, Input, Object, Role, Step, Subscription, Topics};
@@ -10,8 +16,8 @@ use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
 
 use super::catalog::Property::{
-    HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart, RunsOnce, ValidSpec,
-    WithinPolicy,
+    CheckedFirst, HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart,
+    RunsOnce, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
 use super::shared::{foreign, missing_secret, stopped, text, unavailable};
@@ -28,9 +34,95 @@ pub struct Connect {
     outdated: Vec<u32>,
     is_silent: bool,
     ran_twice: bool,
+    requested: PodSettings,
+    history: History<PodSettings>,
+    is_job_slow: bool,
+}
+
+#[derive(Clone, PartialEq)]
+struct PodSettings {
+    number: u32,
+    is_refused: bool,
+    variant: Variant,
+}
+
+impl Revision for PodSettings {
+    fn variant(&self) -> &Variant {
+        &self.variant
+    }
+
+    fn variant_mut(&mut self) -> &mut Variant {
+        &mut self.variant
+    }
+
+    fn has_same_spec(&self, other: &Self) -> bool {
+        self.number == other.number
+    }
+
+    fn release(&self) -> Release<'_> {
+        Release::new("", "", 1)
+    }
+}
+
+struct WorkerPods;
+
+impl Workload for WorkerPods {
+    type Revision = PodSettings;
+    type Template = u32;
+
+    fn template(&self, it: &PodSettings) -> u32 {
+        it.number
+    }
+
+    fn hash(&self, it: &PodSettings) -> String {
+        it.number.to_string()
+    }
+
+    fn restarts(&self, accepted: &PodSettings, next: &PodSettings) -> bool {
+        accepted.number != next.number
+    }
+
+    fn changed_fields(&self, _: &PodSettings, _: &PodSettings) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn admit(&self, it: &Proposal<'_, PodSettings>) -> Admission {
+        let halted = it.halted.map(|why| Cause::new(Reason::RolloutHalted, why));
+        halted.map_or(Admission::Accepted, |cause| Admission::Kept(vec![cause]))
+    }
 }
 
 impl Connect {
+    fn choose_settings(&mut self) {
+        let mut answers = Answers::default();
+        let choice = loop {
+            match choose(
+                &WorkerPods,
+                &self.history,
+                &self.requested,
+                &Facts::default(),
+                &answers,
+            ) {
+                Ok(choice) => break choice,
+                Err(Ask::DryRun(it)) if it.is_refused => {
+                    answers.dry_runs.push((it, DryRun::Refused(text())));
+                }
+                Err(Ask::DryRun(it)) => answers.dry_runs.push((it, DryRun::Passed)),
+                Err(_) => {
+                    answers.job.insert(JobProgress::default()).state =
+                        self.is_job_slow.then_some(ImageCheck::Pending);
+                    self.findings.rollout.job.get_or_insert(Presence::Missing);
+                }
+            }
+        };
+        self.findings.rollout.refusal = choice.admission.refusals().first().cloned();
+        if choice.in_force != self.history.accepted {
+            self.outdated = (0..5).collect();
+        }
+        self.history.accepted = choice.in_force;
+        self.history.halt = choice.halt;
+    }
+
     /// Lets the actor work on the Deployment and on the Job with this number.
     fn act(&mut self, actor: fn(u32) -> Actor, n: u32) {
         for index in [n, FIRST_JOB + n] {
@@ -98,13 +190,12 @@ impl World for Connect {
         "somebody else takes the Service's name" => w.service = foreign(),
         "worker {n} is evicted" => w.act(Actor::Drain, n),
         "worker {n} is deleted" => w.act(Actor::Delete, n),
-        "new pod settings await their check" => {
-            w.findings.rollout.refusal = Some(Cause::new(Reason::CheckingPod, text()));
-            w.findings.rollout.job = Some(Presence::Missing);
-        },
-        "the pod settings are rolled back" => {
-            w.findings.rollout.refusal = Some(Cause::new(Reason::RolloutHalted, text()));
-            w.outdated = (0..5).collect();
+        "the pod settings change" => w.requested.number += 1,
+        "a policy refuses the pod settings" => { w.requested.number += 1; w.requested.is_refused = true; },
+        "the Job of a check is slow" => w.is_job_slow = true,
+        "the rollout of the pod settings fails" => if w.history.accepted != w.history.proven {
+            let template = WorkerPods.rollout_id(&w.requested);
+            w.history.halt = Some(Halt { template, revision: text(), broker: 0, message: text() });
         },
         "the certificate expires" => w.findings.rollout.certificate.get_or_insert_default().expires = Some(now()),
         "a warning applies" => w.warn(n),
@@ -151,7 +242,18 @@ impl World for Connect {
         workers.ends.insert(connector("finite"), 1);
         let mut findings = Findings::default();
         findings.login = Confirmation::Confirmed;
+        let requested = PodSettings {
+            number: 0,
+            is_refused: false,
+            variant: Variant::newest(),
+        };
+        let mut history = History::default();
+        history.accepted = Some(requested.clone());
+        history.proven = Some(requested.clone());
         Self {
+            requested,
+            history,
+            is_job_slow: false,
             workers,
             findings,
             service: Presence::Missing,
@@ -167,6 +269,7 @@ impl World for Connect {
         subject: &Subject<'_>,
         checks: &mut Checks,
     ) -> Decision<Step> {
+        self.choose_settings();
         self.workers.look();
         let seen = &mut self.workers.o;
         seen.recorded = recorded;
@@ -228,6 +331,13 @@ impl World for Connect {
                 spec.not_allowed.is_empty() && seen.cluster != Cluster::NotAllowed,
             );
             checks.require(PodsCanStart, seen.prerequisites.is_empty());
+            checks.require(
+                CheckedFirst,
+                self.history
+                    .accepted
+                    .as_ref()
+                    .is_some_and(|it| !it.is_refused),
+            );
             checks.require(OnlyOwnObjects, self.service != foreign());
             checks.require(LoginFirst, self.findings.login == Confirmation::Confirmed);
             if self.outdated.contains(index) {
@@ -250,6 +360,9 @@ impl World for Connect {
         [spec.problems, spec.unsupported, spec.not_allowed] = Default::default();
         spec.connectors[0].refusal = None;
         self.workers.failing.clear();
+        self.requested.is_refused = false;
+        self.requested.number += u32::from(self.history.halt.is_some());
+        self.is_job_slow = false;
         (self.findings, self.is_silent) = (Self::new().findings, false);
         if self.service == foreign() {
             self.service = Presence::Missing;

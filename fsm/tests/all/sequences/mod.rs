@@ -16,18 +16,18 @@ mod backup;
     reason = "`necessity` and the generated reference use the rest"
 )]
 mod catalog;
-mod cluster;
+pub mod cluster;
 mod connect;
 mod coverage;
 #[cfg(feature = "guard-switch")]
 mod necessity;
 mod restore;
-mod run;
+pub mod run;
 mod search;
-mod shared;
+pub mod shared;
 mod topic;
 mod user;
-mod world;
+pub mod world;
 
 use self::world::World;
 

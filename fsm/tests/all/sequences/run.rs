@@ -5,8 +5,8 @@ use rivven_fsm::{ConditionType, Decision, Guard, Phase, Reason, StepRules, Subje
 
 use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
 use super::coverage::{Coverage, Item};
-use super::world::{Event, SETTLE, Script, World};
-use crate::common::now;
+use super::world::{Event, SETTLE, World};
+use crate::common::{Random, now};
 
 const MAX_ROUNDS: usize = 150;
 
@@ -18,7 +18,10 @@ pub struct Checks {
     pub violated: Option<Property>,
     /// Whether a cluster's decision includes `Decision::plan`, which takes most of the time.
     pub forecast: bool,
+    /// Whether a cluster is also checked against `common/invariants`.
+    pub invariants: bool,
     refusing: Vec<(&'static str, Reason)>,
+    reached: Vec<(&'static str, Reason)>,
 }
 
 impl Checks {
@@ -32,6 +35,11 @@ impl Checks {
     pub fn refusing(&mut self, group: &'static str, reasons: impl IntoIterator<Item = Reason>) {
         self.refusing
             .extend(reasons.into_iter().map(|reason| (group, reason)));
+    }
+
+    /// Notes a guard that has had an effect which no status reports.
+    pub fn reached(&mut self, group: &'static str, reason: Option<Reason>) {
+        self.reached.extend(reason.map(|reason| (group, reason)));
     }
 
     pub fn guards<O>(&mut self, group: &'static str, guards: &[Guard<O>], observed: &O) {
@@ -60,10 +68,10 @@ pub enum Turn {
 
 #[derive(Clone)]
 pub struct Run<W> {
-    world: W,
+    pub world: W,
     subject: Subject<'static>,
-    recorded: Option<Phase>,
-    is_gone: bool,
+    pub recorded: Option<Phase>,
+    pub is_gone: bool,
     /// The number of consecutive decisions that had nothing to do.
     idle: usize,
     /// Each new phase, and whether the object was finished when it entered that.
@@ -105,7 +113,7 @@ impl<W: World> Run<W> {
         }
     }
 
-    pub fn script(&mut self, script: Script) {
+    pub fn script(&mut self, script: &[(&'static str, u32)]) {
         for (name, n) in script {
             if *name == SETTLE.0 {
                 let before = self.trace.clone();
@@ -131,17 +139,12 @@ impl<W: World> Run<W> {
     pub fn turn(&mut self, turn: Turn) {
         match turn {
             _ if self.has_ended() => {}
-            Turn::Operator => self.reconcile(None),
-            Turn::Failure(index, takes_effect) => self.reconcile(Some((index, takes_effect))),
+            Turn::Operator => drop(self.reconcile(None)),
+            Turn::Failure(index, takes_effect) => drop(self.reconcile(Some((index, takes_effect)))),
             Turn::Actor(index, n) => self.event(&W::ACTORS[index], n),
             Turn::Round => {
                 self.reconcile(None);
-                let all: fn(&mut W, u32) = |world, _| {
-                    for (_, act) in W::ACTORS {
-                        (0..5).for_each(|n| act(world, n));
-                    }
-                };
-                self.event(&("the other actors react", all), 0);
+                self.react();
             }
             Turn::Minutes(minutes) => {
                 self.log(|| format!("{minutes} minutes pass"));
@@ -153,6 +156,43 @@ impl<W: World> Run<W> {
             }
             Turn::Repair => self.event(&("all faults end", |world, _| world.repair()), 0),
         }
+    }
+
+    /// Gives every other actor one turn.
+    pub fn react(&mut self) {
+        let all: fn(&mut W, u32) = |world, _| {
+            for (_, act) in W::ACTORS {
+                (0..5).for_each(|n| act(world, n));
+            }
+        };
+        self.event(&("the other actors react", all), 0);
+    }
+
+    /// Begins with this script, for a test that chooses the turns itself.
+    pub fn after(script: &[(&'static str, u32)]) -> Self {
+        let mut run = Self::new(None, None);
+        run.checks.invariants = true;
+        run.script(script);
+        run
+    }
+
+    /// Gives the operator and the other actors a turn each, in random order. Each may miss it.
+    pub fn random_round(&mut self, random: &mut Random) -> Vec<W::Step> {
+        let mut steps = Vec::new();
+        for _ in 0..=W::ACTORS.len() {
+            let actor = usize::try_from(random.below(W::ACTORS.len() as u64 + 1)).unwrap_or(0);
+            if actor < W::ACTORS.len() {
+                (0..5).for_each(|n| self.turn(Turn::Actor(actor, n)));
+            } else if !self.has_ended() {
+                steps.extend(self.reconcile(None).steps);
+            }
+        }
+        steps
+    }
+
+    #[track_caller]
+    pub fn assert_safe(&self, context: impl std::fmt::Display) {
+        assert_eq!(self.checks.violated, None, "{context}: {:#?}", self.trace);
     }
 
     fn pass(&mut self, time: TimeDelta) {
@@ -173,7 +213,7 @@ impl<W: World> Run<W> {
     }
 
     /// Follows the operator's loop: the status first, and then the steps until one fails.
-    fn reconcile(&mut self, failure: Option<(usize, bool)>) {
+    pub fn reconcile(&mut self, failure: Option<(usize, bool)>) -> Decision<W::Step> {
         self.pass(TimeDelta::seconds(1));
         let decision = self
             .world
@@ -185,6 +225,9 @@ impl<W: World> Run<W> {
             {
                 self.coverage.count(Item::Guard(group, reason));
             }
+        }
+        for (group, reason) in self.checks.reached.drain(..) {
+            self.coverage.count(Item::Guard(group, reason));
         }
         for (index, step) in decision.steps.iter().enumerate() {
             let failure = failure.filter(|(at, _)| *at == index);
@@ -206,6 +249,7 @@ impl<W: World> Run<W> {
         let is_idle = decision.steps.is_empty() && decision.unfinished().is_none();
         self.idle = if is_idle { self.idle + 1 } else { 0 };
         self.is_gone = self.world.is_deleted() && !self.world.has_finalizer();
+        decision
     }
 
     fn record(&mut self, decision: &Decision<W::Step>) {

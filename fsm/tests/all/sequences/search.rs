@@ -55,9 +55,12 @@ pub fn with_faults<W: World>(cases: u32, only: Option<Property>) -> Result<Cover
                     run.event(&W::EVENTS[*event], *n);
                 }
                 run.checks.forecast = only.is_none();
+                // The invariants repeat the guards, so they cannot show whether one is needed.
+                run.checks.invariants = only.is_none() && !cfg!(feature = "guard-switch");
                 for turn in turns {
                     run.turn(*turn);
                     run.checks.forecast = false;
+                    run.checks.invariants = false;
                 }
             }
             if only.is_none() {

@@ -184,7 +184,7 @@ pub fn cluster_holds_at(
     // No dead end: the decision acts, waits, needs manual action, or reports a broker's fault.
     let moves = !d.steps.is_empty() || !d.blocked_by.is_empty() || d.requeue.is_some();
     let trouble =
-        in_range().any(|b| matches!(diagnosis::diagnose(b, now()), diagnosis::Health::Faulty(..)));
+        in_range().any(|b| matches!(diagnosis::diagnose(b, at), diagnosis::Health::Faulty(..)));
     let rests = reports_ready(d)
         || o.paused
         || refused

@@ -160,7 +160,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         }
         Step::OrphanStatefulSet { .. } => {
             hold!(o.deletion.is_none(), "orphaned while it is deleted");
-            let grown = |c: &Claim| !c.ours || c.requested >= o.storage_bytes;
+            let grown = |c: &Claim| !c.ours || c.deleting || c.requested >= o.storage_bytes;
             hold!(
                 in_range().filter_map(|b| b.claim.as_ref()).all(grown),
                 "replaced before the volumes have grown"
@@ -446,7 +446,11 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
         .refusals()
         .iter()
         .any(|refusal| refusal.reason == Reason::RolloutHalted);
-    hold!(!halted || pod.restart_asked, "restart in a halted rollout");
+    let rolls_back = o.replicas == 1 && !pod.is_up();
+    hold!(
+        !halted || pod.restart_asked || rolls_back,
+        "restart in a halted rollout"
+    );
     hold!(!pod.terminating, "restart of a broker that stops already");
     let up = |b: &Broker| {
         b.pod.as_ref().is_some_and(Pod::is_up)

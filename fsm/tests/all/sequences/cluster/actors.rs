@@ -1,13 +1,25 @@
 //! What Kubernetes and the brokers do by themselves. Each does one thing at a time, so that the
 //! operator sees the states in between.
 
+use rivven_fsm::cluster::facts::volume::percent;
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, is_placeholder};
-use rivven_fsm::cluster::{Claim, Container, Pod, PodResize, Resize, Unschedulable, Usage};
+use rivven_fsm::cluster::{
+    Claim, Container, Figures, MissingPod, Pod, PodResize, Resize, Unschedulable, Usage,
+};
 
 use super::state::{BROKERS, Cluster, Fault, Process, Volume};
 use crate::common::{claim, pod};
 use crate::sequences::shared::text;
 use crate::sequences::world::Event;
+
+pub const LAUNCHER: &str = "/launcher";
+
+pub fn waiting(reason: &str) -> Container {
+    Container::Waiting {
+        reason: reason.to_owned(),
+        message: text(),
+    }
+}
 
 // Probes come first, so that readiness lags by a round, as it does on Kubernetes.
 pub const ACTORS: &[Event<Cluster>] = events! { |w, n|
@@ -41,11 +53,13 @@ impl Cluster {
         self.objects
             .stateful_set
             .take_if(|set| set.deleting && !has_pods);
-        let (Some(set), Some(spec)) = (&mut self.objects.stateful_set, &self.history.accepted)
-        else {
+        let (Some(set), Some(template)) = (&mut self.objects.stateful_set, self.template) else {
             return;
         };
-        let revision = set.update_revision.get_or_insert_with(|| spec.revision());
+        let revision = set
+            .update_revision
+            .get_or_insert_with(|| template.revision());
+        self.objects.brokers[n as usize].missing = MissingPod::Expected;
         if set.deleting || n >= set.replicas {
             return self.edit_pod(n, |pod| pod.terminating = true);
         }
@@ -59,7 +73,9 @@ impl Cluster {
                 .then(|| NO_VOLUME.to_owned()),
             ..claim(n, true, false)
         });
-        if broker.pod.is_none() && !volume.deleting {
+        if broker.pod.is_none() && !self.obstacles.admit(&template) {
+            broker.missing = MissingPod::Refused { why: text() };
+        } else if broker.pod.is_none() && !volume.deleting {
             self.pods_created += 1;
             broker.pod = Some(Pod {
                 uid: format!("pod-{}", self.pods_created),
@@ -68,7 +84,9 @@ impl Cluster {
                 ..pod(n, revision, false)
             });
             let process = &mut self.processes[n as usize];
-            (process.memory, process.refuses_writes) = (spec.pod.memory, false);
+            process.template = Some(template);
+            process.memory = template.owners.pod.memory;
+            process.refuses_writes = false;
         }
     }
 
@@ -99,6 +117,8 @@ impl Cluster {
         if self.process(n).node.is_off {
             return self.sync_without_kubelet();
         }
+        self.measure(n);
+        let obstacle = self.obstacle(n);
         let (broker, process) = (
             &mut self.objects.brokers[n as usize],
             &mut self.processes[n as usize],
@@ -110,12 +130,14 @@ impl Cluster {
                 message: text(),
                 since: pod.created,
             });
-        } else if pod.revision.ends_with("broken") || process.fault == Some(Fault::Down) {
+        } else if process.template.is_some_and(|it| it.owners.pod.crashes)
+            || process.fault == Some(Fault::Down)
+        {
             (pod.ready, pod.restarts, pod.unschedulable) = (false, 1, None);
-            pod.container = Container::Waiting {
-                reason: "CrashLoopBackOff".to_owned(),
-                message: text(),
-            };
+            pod.container = waiting("CrashLoopBackOff");
+        } else if let Some(obstacle) = obstacle.filter(|_| pod.container != Container::Running) {
+            pod.container = obstacle;
+            pod.unschedulable = None;
         } else if broker.claim.as_ref().is_some_and(|it| it.bound) {
             (pod.container, pod.unschedulable) = (Container::Running, None);
             process.node.has_run_broker = true;
@@ -125,6 +147,51 @@ impl Cluster {
         {
             process.memory = spec.pod.memory;
         }
+    }
+
+    /// The state of a broker's container that cannot start.
+    fn obstacle(&self, n: u32) -> Option<Container> {
+        let template = self.process(n).template?;
+        let obstacles = self.obstacles;
+        if obstacles.lack_image(template.check) {
+            Some(waiting("PodInitializing"))
+        } else if obstacles.lack_image(template.proxy)
+            || obstacles.missing_version == Some(template.owners.version)
+        {
+            Some(waiting("ImagePullBackOff"))
+        } else if obstacles.lack_secret(&template) {
+            Some(waiting("CreateContainerConfigError"))
+        } else {
+            let reason = "RunContainerError".to_owned();
+            (template.has_launcher && obstacles.is_launcher_broken).then(|| Container::Waiting {
+                reason,
+                message: LAUNCHER.to_owned(),
+            })
+        }
+    }
+
+    /// The kubelet reports the usage of a volume only now and then, and only while its pod runs.
+    fn measure(&mut self, n: u32) {
+        let written = self.written;
+        let runs = self.runs(n);
+        let is_due = !runs || self.objects.seen_at.timestamp() % 3 == 0;
+        self.edit_claim(n, |claim| {
+            // The file system reserves a part of the volume.
+            let capacity = claim.capacity.unwrap_or(0) / 100 * 97;
+            let used = written.min(capacity);
+            if written > 0 && is_due {
+                let figures = Figures {
+                    used,
+                    capacity,
+                    percent: percent(used, capacity, None),
+                };
+                claim.usage = if runs {
+                    Usage::Known(figures)
+                } else {
+                    Usage::Unknown { why: text() }
+                };
+            }
+        });
     }
 
     /// The broker wins a due election, learns the members, and catches up or falls behind.

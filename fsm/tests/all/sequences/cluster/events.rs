@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rivven_fsm::change::{Generation, Logins, Revision, Variant};
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
@@ -11,6 +12,7 @@ use rivven_fsm::cluster::{
 use rivven_fsm::retention::Enforcement;
 use rivven_fsm::{Cause, Reason};
 
+use super::spec::Spec;
 use super::state::{BROKERS, Cluster, Fault, GIB, Volume};
 use crate::common::situations::nightly;
 use crate::common::{claim, standalone};
@@ -37,12 +39,27 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     },
     "onNodeLoss is set" => w.operations.rebuild.on_node_loss = w.operations.rebuild.mode.map(|_| Duration::from_secs(n.into())),
     "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),
+    "a restart of all brokers is requested" => w.restarts += 1,
+    "only namespaces up to {n} may connect" => w.spec.network.clients = Some((0..n).map(|it| it.to_string()).collect()),
+    "externalAccess is toggled" => w.spec.network.has_external_access ^= true,
+    "logins become those of kind {n}" => w.set_logins(n),
+    "proxyDisabled is toggled" => w.spec.pod.disables_proxy ^= !w.is_clustered(),
+    "the last change is reverted" => if let Some(proven) = &w.history.proven { w.spec = Spec { variant: Variant::newest(), ..proven.clone() }; },
+    "the operator is upgraded" => w.operator += 1,
+    "the pods are {n} generations old" => w.age(n),
+    "a transaction aborts" => w.findings.has_aborted_records |= w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
     "the object is deleted" => w.delete(ReclaimPolicy::Retain),
     "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
 
     // Changes that cannot work.
     "a setting makes brokers crash" => w.spec.pod.crashes = true,
     "the pod outgrows its quota" => w.spec.pod.exceeds_quota = !w.is_clustered() && w.history.accepted.is_some(),
+    "the pod's Secret is replaced by another" => { w.obstacles.deleted_secret = Some(w.spec.pod.secret); w.spec.pod.secret += 1; },
+    "the pod needs a Secret that is missing" => { w.spec.pod.secret += 1; w.obstacles.deleted_secret = Some(w.spec.pod.secret); },
+    "the version rises to one without an image" => { w.change_version(1); w.obstacles.missing_version = Some(w.spec.template(0).owners.version); },
+    "the operator's image cannot be pulled" => w.obstacles.missing_image = Some(w.operator),
+    "a quota leaves no room for the proxy" => w.obstacles.has_no_quota_for_proxy = true,
+    "the launcher cannot run" => w.obstacles.is_launcher_broken = true,
     "the spec becomes invalid" => w.requested().problems = vec![text()],
     "the spec asks for something unsupported" => w.requested().unsupported = vec![text()],
     "the spec asks for something forbidden" => w.spec.candidate.not_allowed = vec![text()],
@@ -108,13 +125,54 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
 };
 
 impl Cluster {
-    fn requested(&mut self) -> &mut RequestedSpec {
+    pub fn requested(&mut self) -> &mut RequestedSpec {
         &mut self.spec.candidate.requested
     }
 
     fn change_version(&mut self, by: i64) {
         let [_, minor, _] = version_key(&self.requested().version).unwrap_or_default();
         self.requested().version = format!("0.{}.0", minor.saturating_add_signed(by));
+    }
+
+    fn set_logins(&mut self, kind: u32) {
+        let mut logins = Logins::default();
+        logins.is_audited = kind == 1;
+        logins.has_rules = kind > 2;
+        logins.by_certificate = kind == 4;
+        self.spec.logins =
+            (kind > 0 && !self.spec.candidate.capabilities.clustering).then_some(logins);
+    }
+
+    /// Makes an idle cluster one that an earlier operator has created.
+    fn age(&mut self, generations: u32) {
+        let is_idle = self.template == self.desired_template
+            && self.history.halt.is_none()
+            && self.history.proven.is_none();
+        let Some(live) = self
+            .template
+            .filter(|it| is_idle && self.serves(0) && self.process(0).template == Some(*it))
+        else {
+            return;
+        };
+        let (Some(accepted), Some(set)) =
+            (&mut self.history.accepted, &mut self.objects.stateful_set)
+        else {
+            return;
+        };
+        let all: Vec<_> = Generation::all().collect();
+        accepted.variant.generation =
+            all[all.len() - 1 - generations as usize].min(accepted.variant.generation);
+        let template = accepted.template(live.owners.restarts);
+        set.update_revision = Some(template.revision());
+        self.template = Some(template);
+        self.findings.has_aborted_records &= accepted.hides_aborted_records();
+        self.operator += 1;
+        for n in 0..BROKERS {
+            if self.process(n).template == Some(live) {
+                self.processes[n as usize].template = self.template;
+                self.edit_pod(n, |pod| pod.revision = template.revision());
+            }
+        }
     }
 
     fn delete(&mut self, reclaim: ReclaimPolicy) {

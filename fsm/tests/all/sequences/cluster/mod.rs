@@ -1,41 +1,49 @@
 //! A cluster of up to five brokers, or one released broker with its canary topic and its backup.
 
 mod actors;
+mod choice;
 mod events;
 mod node;
 mod observe;
 mod safety;
-mod state;
+mod spec;
+pub mod state;
 
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::Phase::{self, Pending, Provisioning, Ready, Scaling, Upgrading};
+use rivven_fsm::change::{Halt, Network, Variant};
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::plan::rollout::{self, NextRestart};
 use rivven_fsm::cluster::plan::{formation, objects, scaling};
 use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
-    Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
-    RequestedSpec, Step, effects,
+    Admission, Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan,
+    PodResize, Presence, RequestedSpec, Step, effects,
 };
 use rivven_fsm::{Decision, Kind, Reason, Subject};
 
+use self::spec::{History, Obstacles, PodSpec, Spec};
 pub use self::state::Cluster;
-use self::state::{BROKERS, GIB, History, Members, PodSpec, Spec, Volume};
+use self::state::{BROKERS, GIB, Members, Volume};
+use super::catalog::Property::Invariants;
 use super::run::Checks;
 use super::shared::{foreign, unreadable};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::{cluster, clustered, partition};
+use crate::common::{cluster, cluster_holds_at, clustered, next, partition};
 
-const RELEASED: (&str, u32) = ("one released broker is requested", 0);
-const SETTING: (&str, u32) = ("a setting changes", 0);
-const CRASH: (&str, u32) = ("a setting makes brokers crash", 0);
-const STORAGE: (&str, u32) = ("storage.size grows", 0);
+pub const RELEASED: (&str, u32) = ("one released broker is requested", 0);
+pub const SETTING: (&str, u32) = ("a setting changes", 0);
+pub const CRASH: (&str, u32) = ("a setting makes brokers crash", 0);
+pub const STORAGE: (&str, u32) = ("storage.size grows", 0);
 const MEMORY: (&str, u32) = ("the memory grows", 0);
 const STOP: (&str, u32) = ("stopped is toggled", 0);
 
-const fn replicas(count: u32) -> (&'static str, u32) {
+const UPGRADE: (&str, u32) = ("the operator is upgraded", 0);
+const LOGINS: (&str, u32) = ("logins become those of kind {n}", 2);
+
+pub const fn replicas(count: u32) -> (&'static str, u32) {
     ("replicas is set to {n} + 1", count - 1)
 }
 
@@ -57,6 +65,35 @@ impl World for Cluster {
         &[RELEASED, SETTLE],
         &[RELEASED, SETTLE, CRASH],
         &[RELEASED, SETTLE, STORAGE],
+        &[RELEASED, SETTLE, ("the pods are {n} generations old", 3)],
+        &[
+            RELEASED,
+            LOGINS,
+            SETTLE,
+            UPGRADE,
+            ("the operator's image cannot be pulled", 0),
+        ],
+        &[
+            RELEASED,
+            SETTLE,
+            ("a transaction aborts", 0),
+            ("broker {n} is evicted", 0),
+        ],
+        &[
+            RELEASED,
+            LOGINS,
+            SETTLE,
+            SETTING,
+            SETTLE,
+            CRASH,
+            ("only namespaces up to {n} may connect", 2),
+        ],
+        &[
+            RELEASED,
+            SETTLE,
+            CRASH,
+            ("the pod's Secret is replaced by another", 0),
+        ],
         &[
             RELEASED,
             SETTLE,
@@ -105,6 +142,7 @@ impl World for Cluster {
         (&[SETTLE], &[STOP], &[Pending]),
         (&[SETTLE, STOP, SETTLE], &[STOP], &[Provisioning, Ready]),
         (&[RELEASED, SETTLE], &[SETTING], &[Upgrading, Ready]),
+        (&[RELEASED, SETTLE], &[UPGRADE], &[]),
         (&[RELEASED, SETTLE], &[MEMORY], &[Upgrading, Ready]),
         (&[RELEASED, SETTLE], &[STORAGE], &[Scaling, Ready]),
         (
@@ -135,7 +173,18 @@ impl World for Cluster {
             spec: Spec {
                 candidate: Candidate::first(requested, clustered()),
                 pod: PodSpec::default(),
+                network: Network::default(),
+                logins: None,
+                variant: Variant::newest(),
             },
+            restarts: 0,
+            operator: 1,
+            obstacles: Obstacles::default(),
+            template: None,
+            desired_template: None,
+            rollout_id: String::new(),
+            other_object: Object::ClientService,
+            written: 0,
             history: History::default(),
             desired: History::default(),
             objects: Observation {
@@ -156,6 +205,7 @@ impl World for Cluster {
             hidden_partitions: None,
             is_storage_broken: false,
             is_damaged: false,
+            retries_next_halt: false,
             pods_created: 0,
         }
     }
@@ -178,20 +228,52 @@ impl World for Cluster {
         if self.operations.rebuild.failed_node.is_some() {
             checks.refusing("lost node", [decision.reason]);
         }
+        // They know no rebuild, which deletes a StatefulSet.
+        if checks.invariants && self.operations.rebuild.mode.is_none() {
+            let mut plain = next(&seen, seen.seen_at);
+            // A volume grows by itself while the cluster is Ready, and a refused spec may wait for a Secret
+            // or a quota, which no watch reports.
+            let grows =
+                |step: &Step| matches!(step, Step::TryExpansion { .. } | Step::ExpandVolume { .. });
+            if plain.phase == Ready
+                && plain.steps.iter().all(grows)
+                && (!plain.steps.is_empty() || seen.admission != Admission::Accepted)
+            {
+                (plain.steps, plain.requeue) = (Vec::new(), None);
+            }
+            let holds = cluster_holds_at(&seen, &plain, seen.seen_at);
+            checks.require(
+                Invariants,
+                holds.inspect_err(|what| println!("{what}")).is_ok(),
+            );
+        }
         self.check_status(&decision, checks);
+        self.check_requested(&decision, checks);
         decision
     }
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         self.check_step(step, checks);
         self.check_rebuild(step, checks);
+        self.check_choice(step, checks);
         effects::apply(&mut self.objects, &mut self.operations, step);
         match step {
-            Step::Apply(Object::StatefulSet) => self.history = self.desired.clone(),
+            Step::Apply(Object::StatefulSet) => {
+                self.history = self.desired.clone();
+                self.template = self.desired_template;
+            }
             Step::Apply(_) => self.service = Presence::Current,
             Step::HaltRollout {
                 broker, revision, ..
-            } => self.history.halt = Some((*broker, revision.clone())),
+            } => {
+                self.restarts += u32::from(std::mem::take(&mut self.retries_next_halt));
+                self.history.halt = Some(Halt {
+                    template: self.rollout_id.clone(),
+                    revision: revision.clone(),
+                    broker: *broker,
+                    message: format!("broker {broker} did not come back"),
+                });
+            }
             // The StatefulSet has a new generation, which its controller has not seen yet.
             Step::Scale { .. } => {
                 if let Some(set) = &mut self.objects.stateful_set {
@@ -223,12 +305,22 @@ impl World for Cluster {
     }
 
     fn repair(&mut self) {
-        self.spec = self
+        // What only an obstacle has kept from running stays requested.
+        let accepted = self
             .history
             .accepted
-            .clone()
-            .unwrap_or_else(|| Self::new().spec);
+            .as_ref()
+            .map(|it| it.candidate.clone());
+        self.spec.candidate = accepted.unwrap_or_else(|| Self::new().spec.candidate);
+        self.spec
+            .logins
+            .take_if(|_| self.spec.candidate.capabilities.clustering);
         self.spec.pod.crashes = false;
+        self.spec.pod.exceeds_quota = false;
+        self.obstacles = Obstacles::default();
+        // The status asks a person to retry a halted rollout, also one that is halted just after the repair.
+        self.restarts += u32::from(self.history.halt.is_some());
+        self.retries_next_halt = true;
         // With `onNodeLoss`, a dead node stays dead.
         if !self.process(0).node.is_dead || self.operations.rebuild.on_node_loss.is_none() {
             self.return_node();

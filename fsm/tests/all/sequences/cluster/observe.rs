@@ -1,13 +1,22 @@
-//! Derives the input of a decision from the true state, as `src/cluster/observe/` does.
+//! Derives the input of a decision from the true state, and answers the checks that the choice asks for.
 
+use rivven_fsm::Reason;
+use rivven_fsm::change::{
+    Answers, Ask, Choice, Facts, ImageVersion, JobProgress, Revision, Workload, choose,
+};
 use rivven_fsm::cluster::canary::{Probe, Topic};
-use rivven_fsm::cluster::pod_check::{DryRun, PodCheck};
+use rivven_fsm::cluster::image_check::ImageCheck;
+use rivven_fsm::cluster::optional_containers::Start;
+use rivven_fsm::cluster::pod_check::DryRun;
 use rivven_fsm::cluster::{
-    Admission, Answer, Candidate, Membership, Object, Observation, Partitions, PodResize, Presence,
-    Restore, Restored, admission, admit, rollback, storage,
+    Answer, Container, Membership, MissingPod, Object, Observation, Partitions, Pod, PodResize,
+    Presence, Restore, Restored, admission, storage,
 };
 
-use super::state::{BROKERS, Cluster, Fault, History, Spec, Volume};
+use super::actors::{LAUNCHER, waiting};
+use super::spec::{BrokerPods, Spec};
+use super::state::{BROKERS, Cluster, Fault, Volume};
+use crate::common::pod;
 use crate::sequences::run::Checks;
 use crate::sequences::shared::text;
 
@@ -69,106 +78,171 @@ impl Cluster {
     }
 
     fn choose_spec(&mut self, checks: &mut Checks) {
-        let (seen, spec) = (&mut self.objects, &self.spec);
-        let History {
-            mut accepted,
-            mut proven,
-            mut halt,
-        } = self.history.clone();
-        halt.take_if(|(n, revision)| {
-            let has_ended = |it: &Spec| {
-                rollback::has_halt_ended(
-                    it.release(),
-                    spec.release(),
-                    (*n, revision),
-                    &seen.brokers,
-                )
-            };
-            *revision != spec.revision() || proven.as_ref().is_none_or(has_ended)
-        });
-        if let (Some(set), Some(accepted)) = (&mut seen.stateful_set, &mut accepted) {
-            set.proven = proven.as_ref().is_some_and(|it| {
-                it.revision() != accepted.revision()
-                    && rollback::may_return(it.release(), accepted.release(), None, &seen.brokers)
-            });
-            if rollback::is_proven(
-                accepted.candidate.requested.replicas,
-                Some(set),
-                &seen.brokers,
-            ) {
-                proven = Some(accepted.clone());
-            }
-        }
-        if let (Some(_), Some(accepted), Some(proven)) = (&halt, &mut accepted, &proven) {
-            accepted.pod = proven.pod;
-            accepted
-                .candidate
-                .requested
-                .version
-                .clone_from(&proven.candidate.requested.version);
-        }
-        let candidate = Candidate {
-            accepted: accepted.as_ref().map(|it| it.candidate.requested.clone()),
-            clusters: accepted
-                .as_ref()
-                .unwrap_or(spec)
-                .candidate
-                .capabilities
-                .clustering,
-            partitions: seen.partitions.clone(),
-            moves: seen.moves.clone(),
-            provisioned_bytes: seen.claims().filter_map(|it| it.capacity).max(),
-            halted: halt
-                .as_ref()
-                .map(|(n, _)| format!("broker {n} did not come back")),
-            ..spec.candidate.clone()
+        let seen = &self.objects;
+        let mut pods = BrokerPods {
+            seen,
+            history: &self.history,
+            live: self.template,
+            restarts: self.restarts,
         };
-        let mut check = PodCheck::default();
-        if spec.pod.exceeds_quota {
-            check.dry_run = DryRun::Refused(text());
+        let replicas = self
+            .history
+            .accepted
+            .as_ref()
+            .map_or(0, |it| it.release().replicas);
+        let last = seen
+            .brokers
+            .iter()
+            .rposition(|it| it.ordinal < replicas || it.pod.is_some() || it.claim.is_some());
+        let image = self.operator.to_string();
+        let mut facts = Facts::default();
+        facts.now = seen.seen_at;
+        facts.image = Some(&image);
+        facts.set = seen.stateful_set.as_ref();
+        facts.brokers = &seen.brokers[..last.map_or(0, |it| it + 1)];
+        facts.start = self.start();
+        facts.lacks_pod = facts.set.is_some() && seen.brokers[0].missing != MissingPod::Expected;
+        facts.has_aborted_records = self.findings.has_aborted_records;
+        facts.checks_nothing = seen.deletion.is_some();
+
+        let choice = self.answer_checks(&pods, &facts, checks);
+        let halted = choice.halt.as_ref().map(|it| it.message.as_str());
+        if !choice.admission.refusals().is_empty() {
+            let candidate = pods.candidate(&self.spec, choice.in_force.as_ref(), halted);
+            checks.guards("spec", admission::GUARDS, &candidate);
+            checks.refusing(
+                "pod check",
+                choice.admission.refusals().iter().map(|it| it.reason),
+            );
         }
-        let refusal = check.refusal(seen.seen_at);
-        checks.guards("spec", admission::GUARDS, &candidate);
-        checks.refusing("pod check", refusal.as_ref().map(|it| it.reason));
-        seen.admission = admit(&candidate).after_pod_check(refusal.as_ref());
-        if seen.admission == Admission::Accepted {
-            accepted = Some(spec.clone());
+        self.note_change_guards(&choice, checks);
+        if let Some(live) = self.template.filter(|_| choice.holds_restart) {
+            pods.restarts = live.owners.restarts;
         }
-        let Candidate {
-            requested,
-            capabilities,
-            ..
-        } = &accepted.as_ref().unwrap_or(spec).candidate;
-        (seen.replicas, seen.capabilities) = (requested.replicas, *capabilities);
+        self.desired_template = choice.in_force.as_ref().map(|it| pods.template(it));
+        self.desired = choice.next_history(&pods, facts.set, facts.brokers);
+        self.rollout_id = choice.rollout_id;
+
+        let seen = &mut self.objects;
+        let in_force = &choice.in_force.as_ref().unwrap_or(&self.spec).candidate;
+        seen.admission = choice.admission;
+        seen.replicas = in_force.requested.replicas;
+        seen.capabilities = in_force.capabilities;
         seen.storage_bytes = storage::size(
-            requested.storage_bytes,
+            in_force.requested.storage_bytes,
             seen.auto_expand.as_ref(),
             seen.replicas,
             &seen.brokers,
         );
-        self.desired = History {
-            accepted,
-            proven,
-            halt,
+        if let Some(set) = &mut seen.stateful_set {
+            set.proven = choice.can_roll_back;
+        }
+    }
+
+    fn answer_checks(
+        &self,
+        pods: &BrokerPods<'_>,
+        facts: &Facts<'_>,
+        checks: &mut Checks,
+    ) -> Choice<Spec> {
+        let mut answers = Answers::default();
+        loop {
+            match choose(pods, &self.history, &self.spec, facts, &answers) {
+                Ok(choice) => return choice,
+                Err(Ask::DryRun(spec)) => {
+                    let is_admitted = self.obstacles.admit(&pods.template(&spec));
+                    let answer = if is_admitted {
+                        DryRun::Passed
+                    } else {
+                        DryRun::Refused(text())
+                    };
+                    answers.dry_runs.push((spec, answer));
+                }
+                Err(Ask::References(spec)) => {
+                    let lacks = self.obstacles.lack_secret(&pods.template(&spec));
+                    checks.reached("rollback", lacks.then_some(Reason::PrerequisiteMissing));
+                    answers.lacks_reference = Some(lacks);
+                }
+                Err(Ask::Job {
+                    before,
+                    after,
+                    new_image,
+                }) => {
+                    let fails = self.obstacles.fail_job(
+                        &pods.template(&before),
+                        &pods.template(&after),
+                        new_image.is_some(),
+                    );
+                    let failed = Pod {
+                        container: waiting("ImagePullBackOff"),
+                        ..pod(0, "", false)
+                    };
+                    let job = answers.job.insert(JobProgress::default());
+                    job.state = Some(if fails {
+                        ImageCheck::Started(Box::new(failed))
+                    } else {
+                        ImageCheck::Passed
+                    });
+                }
+                Err(_) => answers.version = Some(ImageVersion::Unknown),
+            }
+        }
+    }
+
+    /// These guards change what runs, and block nothing that a status would name.
+    fn note_change_guards(&self, choice: &Choice<Spec>, checks: &mut Checks) {
+        let Some(live) = self.template else { return };
+        let keeps_image = live.trimmer.is_some_and(|it| it != self.operator);
+        let needs_proxy =
+            self.findings.has_aborted_records && self.obstacles.lack_image(live.proxy);
+        checks.reached("containers", keeps_image.then_some(Reason::PodsOutdated));
+        checks.reached("proxy", needs_proxy.then_some(Reason::TransactionsInUse));
+        checks.reached(
+            "access",
+            choice.halt.as_ref().map(|_| Reason::RolloutHalted),
+        );
+    }
+
+    /// The containers of the first pod.
+    fn start(&self) -> Start {
+        let mut start = Start::default();
+        let (Some(pod), Some(template)) = (self.pod(0), self.process(0).template) else {
+            return start;
         };
+        start.broker = Some(pod.clone());
+        if !pod.ready {
+            let container = |image| {
+                let lacks_image =
+                    pod.container != Container::Running && self.obstacles.lack_image(image);
+                let container = if lacks_image {
+                    waiting("ImagePullBackOff")
+                } else {
+                    Container::Unreported
+                };
+                Some(Pod {
+                    container,
+                    ..pod.clone()
+                })
+            };
+            start.check = container(template.check);
+            start.proxy = container(template.proxy);
+            start.launcher = Some(LAUNCHER);
+        }
+        start.has_served = pod.ready_changed.is_some();
+        start
     }
 
     fn compare_objects(&mut self) {
+        let is_same_template = self.desired_template == self.template;
         let set = match &self.objects.stateful_set {
             None => Presence::Missing,
             Some(set) if set.deleting => Presence::Deleting,
-            Some(_) if self.desired == self.history => Presence::Current,
+            Some(_) if self.desired == self.history && is_same_template => Presence::Current,
             Some(_) => Presence::Drifted,
         };
-        let template = |it: &History| {
-            it.accepted
-                .as_ref()
-                .map(|it| (it.revision(), it.pod.memory))
-        };
-        self.operations.same_template =
-            set != Presence::Missing && template(&self.desired) == template(&self.history);
+        self.operations.same_template = set != Presence::Missing && is_same_template;
         self.objects.objects = vec![
-            (Object::ClientService, self.service.clone()),
+            (self.other_object, self.service.clone()),
             (Object::StatefulSet, set),
         ];
     }

@@ -5,7 +5,7 @@ use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
 use rivven_fsm::{Decision, Phase};
 
-use super::state::{BROKERS, Cluster, Spec, Volume};
+use super::state::{BROKERS, Cluster, Volume};
 use crate::sequences::catalog::Property::{
     AgreedTimes, BrokersStayConnected, EnoughReplicas, FormsOnce, HaltContainsDamage,
     HandoverFirst, HonestStatus, MajorityStays, OneBrokerAtATime, OneMembershipChange, OneStore,
@@ -39,7 +39,7 @@ impl Cluster {
         );
         for n in 0..set.map_or(0, |set| set.replicas) {
             let revision = self.pod(n).map(|pod| pod.revision.clone());
-            let is_current = revision == self.desired.accepted.as_ref().map(Spec::revision);
+            let is_current = revision == self.desired_template.map(|it| it.revision());
             checks.require(HonestStatus, self.serves(n) && (is_current || seen.paused));
             checks.require(
                 OnlyOwnObjects,
@@ -157,9 +157,7 @@ impl Cluster {
         );
         checks.require(
             PodsCanStart,
-            it.prerequisites.is_empty()
-                && it.certificate_problem.is_none()
-                && !spec.pod.exceeds_quota,
+            it.prerequisites.is_empty() && it.certificate_problem.is_none(),
         );
         let Some(before) = &self.history.accepted else {
             return;
@@ -182,8 +180,16 @@ impl Cluster {
             VolumesFitSpec,
             fits && new.storage_class == old.storage_class,
         );
-        if let Some((_, failed)) = &self.desired.halt {
-            checks.require(HaltContainsDamage, spec.revision() != *failed);
+        if let Some(halt) = &self.desired.halt {
+            let has_failed = self
+                .desired_template
+                .is_some_and(|it| it.revision() == halt.revision);
+            let is_resize = self
+                .history
+                .proven
+                .as_ref()
+                .is_some_and(|it| it.pod.memory != self.spec.pod.memory);
+            checks.require(HaltContainsDamage, !has_failed || is_resize);
         } else {
             let [from, to] = [old, new].map(|it| version_key(&it.version).unwrap_or_default()[1]);
             checks.require(ReadableFormat, to == from || to == from + 1);

@@ -4,53 +4,15 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::cluster::{
-    Candidate, Claim, Container, Findings, Observation, Operations, Partition, Partitions, Pod,
+    Claim, Container, Findings, Object, Observation, Operations, Partition, Partitions, Pod,
     Presence,
 };
 
+use super::spec::{History, Obstacles, Spec, Template};
+
 pub const BROKERS: u32 = 5;
 pub const GIB: u64 = 1 << 30;
-
-#[derive(Clone, PartialEq)]
-pub struct Spec {
-    pub candidate: Candidate,
-    pub pod: PodSpec,
-}
-
-#[derive(Clone, Copy, Default, PartialEq)]
-pub struct PodSpec {
-    pub setting: u32,
-    /// It changes without a restart, so it is no part of the revision.
-    pub memory: u32,
-    pub crashes: bool,
-    pub exceeds_quota: bool,
-}
-
-impl Spec {
-    pub fn revision(&self) -> String {
-        let crashes = if self.pod.crashes { "-broken" } else { "" };
-        format!(
-            "{}-{}{crashes}",
-            self.candidate.requested.version, self.pod.setting
-        )
-    }
-
-    pub fn release(&self) -> Release<'_> {
-        let requested = &self.candidate.requested;
-        Release::new("image", &requested.version, requested.replicas)
-    }
-}
-
-/// The annotations of the StatefulSet.
-#[derive(Clone, Default, PartialEq)]
-pub struct History {
-    pub accepted: Option<Spec>,
-    pub proven: Option<Spec>,
-    /// The broker that did not come back, and its revision.
-    pub halt: Option<(u32, String)>,
-}
 
 #[derive(Clone, Default, PartialEq)]
 pub struct Members {
@@ -85,6 +47,8 @@ pub struct Process {
     pub members: Option<Members>,
     pub volume: Volume,
     pub fault: Option<Fault>,
+    /// What its pod was created from.
+    pub template: Option<Template>,
     pub memory: u32,
     pub refuses_writes: bool,
     pub node: Node,
@@ -104,11 +68,22 @@ pub struct Node {
 #[derive(Clone)]
 pub struct Cluster {
     pub spec: Spec,
+    /// How often the annotation for a restart has changed.
+    pub restarts: u32,
+    /// The number of the operator's image.
+    pub operator: u8,
+    pub obstacles: Obstacles,
+    /// The annotations and the template of the StatefulSet.
     pub history: History,
-    /// What applying the StatefulSet would record, as of the last observation.
+    pub template: Option<Template>,
+    /// What applying the StatefulSet would write, as of the last observation.
     pub desired: History,
+    pub desired_template: Option<Template>,
+    pub rollout_id: String,
     /// The Kubernetes objects, with a place for every broker.
     pub objects: Observation,
+    /// One object stands for all besides the StatefulSet.
+    pub other_object: Object,
     pub service: Presence,
     pub operations: Operations,
     pub canary: Canary,
@@ -122,7 +97,10 @@ pub struct Cluster {
     pub is_storage_broken: bool,
     /// A fault has destroyed a volume.
     pub is_damaged: bool,
+    pub retries_next_halt: bool,
     pub pods_created: u32,
+    /// The bytes that each broker has written.
+    pub written: u64,
 }
 
 impl Cluster {

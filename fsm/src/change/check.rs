@@ -1,0 +1,134 @@
+//! Checks that a changed pod can start, before the running one stops for it. With several brokers, a
+//! failed rollout halts at the first one instead.
+
+use super::containers::must_keep_proxy;
+use super::history::History;
+use super::inputs::{Answers, Ask, Facts};
+use super::revision::{Optional, Revision};
+use super::workload::Workload;
+use crate::cluster::pod_check::{DryRun, PodCheck};
+use crate::reason::Cause;
+
+/// The most important one comes first.
+const OPTIONAL: [Optional; 4] = [
+    Optional::Trimmer,
+    Optional::Check,
+    Optional::Proxy,
+    Optional::Launcher,
+];
+
+pub(super) struct Check<'a, W: Workload> {
+    pub workload: &'a W,
+    pub history: &'a History<W::Revision>,
+    pub accepted: &'a W::Revision,
+    pub facts: &'a Facts<'a>,
+    pub answers: &'a Answers<W::Revision>,
+}
+
+impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
+    /// Returns why the running pod must stay. Takes out of `requested` what Kubernetes would refuse and
+    /// nobody asked for.
+    ///
+    /// It checks even while the broker is down: a pod that is deleted after a failed check must be
+    /// recreated from the template that works.
+    pub(super) fn run(&self, requested: &mut R) -> Result<Option<Cause>, Ask<R>> {
+        let Self {
+            workload,
+            accepted,
+            facts,
+            answers,
+            ..
+        } = *self;
+        if accepted == requested && !facts.lacks_pod {
+            return Ok(None);
+        }
+        let before = workload.template(accepted);
+        let mut check = PodCheck::default();
+        if facts.lacks_pod || before != workload.template(requested) {
+            check.dry_run = answers.dry_run(requested)?.clone();
+        }
+        if let DryRun::Refused(why) = &check.dry_run
+            && let Some(smaller) = self.smaller_pod(requested, why)?
+        {
+            *requested = smaller;
+            check.dry_run = DryRun::Passed;
+        }
+        let after = workload.template(requested);
+        // A revert needs no Job, and must not wait for the API server. But what it needs may be gone.
+        let has_run = self
+            .history
+            .proven
+            .as_ref()
+            .is_some_and(|it| workload.template(it) == after);
+        let is_refused = matches!(check.dry_run, DryRun::Refused(_));
+        if before == after || has_run && !is_refused {
+            return Ok(None);
+        }
+        check.new_image = self.new_image(requested);
+        if facts.skips_pod_check {
+            if check.new_image.is_none() {
+                return Ok(None);
+            }
+            check.dry_run = DryRun::Passed;
+        }
+        if check.dry_run == DryRun::Passed {
+            let job = answers
+                .job
+                .as_ref()
+                .ok_or_else(|| self.job(requested, check.new_image.clone()))?;
+            check.new_image.take_if(|_| job.is_of_proxy);
+            check.job.clone_from(&job.state);
+        }
+        check.fields = workload.changed_fields(accepted, requested);
+        Ok(check.refusal(facts.now))
+    }
+
+    fn may_omit(&self, part: Optional) -> bool {
+        part != Optional::Proxy || !must_keep_proxy(self.facts)
+    }
+
+    /// The Job does not try what the pod can start without.
+    fn job(&self, requested: &R, new_image: Option<String>) -> Ask<R> {
+        let mut parts = vec![Optional::Proxy, Optional::Launcher];
+        parts.retain(|it| self.may_omit(*it));
+        Ask::Job {
+            before: self.accepted.without(&parts, ""),
+            after: requested.without(&parts, ""),
+            new_image,
+        }
+    }
+
+    /// Returns the revision without as few optional parts as its admission needs, if that helps.
+    fn smaller_pod(&self, requested: &R, why: &str) -> Result<Option<R>, Ask<R>> {
+        // A change that is too large for its quota must not cost the broker what it already has.
+        let is_new = |part| {
+            let image = requested.optional_image(part);
+            image.is_some() && (self.facts.lacks_pod || image != self.accepted.optional_image(part))
+        };
+        let mut omitted = OPTIONAL.to_vec();
+        omitted.retain(|it| is_new(*it) && self.may_omit(*it));
+        let is_admitted = |parts: &[Optional]| {
+            let answer = self.answers.dry_run(&requested.without(parts, ""));
+            answer.map(|it| *it == DryRun::Passed)
+        };
+        if !is_admitted(&omitted)? {
+            return Ok(None);
+        }
+        for part in omitted.clone() {
+            let mut fewer = omitted.clone();
+            fewer.retain(|it| *it != part);
+            if is_admitted(&fewer)? {
+                omitted = fewer;
+            }
+        }
+        Ok(Some(requested.without(&omitted, why)))
+    }
+
+    /// Returns the requested image if it has not run before, and its check is not skipped.
+    fn new_image(&self, requested: &R) -> Option<String> {
+        let image = requested.image_to_run()?;
+        let mut earlier = [self.accepted].into_iter().chain(&self.history.proven);
+        let has_run = earlier.any(|it| it.image_to_run().as_ref() == Some(&image));
+        (!has_run && self.facts.skipped_image != Some(&image)).then_some(image)
+    }
+}

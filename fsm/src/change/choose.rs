@@ -1,0 +1,172 @@
+//! The order in which the choice is made.
+
+use super::check::Check;
+use super::containers;
+use super::history::{Halt, History};
+use super::inputs::{Answers, Ask, Facts, ImageVersion};
+use super::revision::Revision;
+use super::rollback;
+use super::workload::{Proposal, Workload};
+use crate::cluster::rollback::{UpgradeFrom, is_proven};
+use crate::cluster::{Admission, Broker, StatefulSet, version_check};
+
+/// What runs, and why.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Choice<R> {
+    /// `None`: no spec was ever accepted.
+    pub in_force: Option<R>,
+    /// Why that is not the requested revision.
+    pub admission: Admission,
+    /// The name by which the rollout of the requested revision would be halted.
+    pub rollout_id: String,
+    /// The halted rollout, while the halt applies.
+    pub halt: Option<Halt>,
+    /// A failed rollout of the accepted revision can return to the proven one.
+    pub can_roll_back: bool,
+    /// A restart would bring a new pod that has not passed its check, so the request for it waits too.
+    pub holds_restart: bool,
+    /// The history, without the containers that have kept the pod from starting.
+    history: History<R>,
+}
+
+/// Returns the choice, or the check that it needs next. The same input always gives the same result.
+pub fn choose<W: Workload>(
+    workload: &W,
+    history: &History<W::Revision>,
+    requested: &W::Revision,
+    facts: &Facts<'_>,
+    answers: &Answers<W::Revision>,
+) -> Result<Choice<W::Revision>, Ask<W::Revision>> {
+    let mut history = history.clone();
+    containers::omit_failing(&mut history, facts);
+    let has_no_way_back = rollback::is_blocked(&history, requested, facts, answers)?;
+    history.halt.take_if(|_| has_no_way_back);
+
+    let mut requested = containers::of_requested(workload, &history, requested, facts);
+    let rollout_id = workload.rollout_id(&requested);
+    let halt = rollback::active_halt(&history, &requested, &rollout_id, facts).cloned();
+    let kept = match &halt {
+        Some(halt) => rollback::target(workload, &history, halt),
+        None => history
+            .accepted
+            .as_ref()
+            .map(|it| containers::of_kept(it, facts)),
+    };
+    let proposal = Proposal {
+        requested: &requested,
+        running: kept.as_ref(),
+        halted: halt.as_ref().map(|it| it.message.as_str()),
+        version: None,
+    };
+    let mut admission = admit(workload, &proposal, facts, answers)?;
+
+    // A spec that a guard refuses is not checked, because its image may not be allowed. One whose halt
+    // has ended runs already.
+    let was_halted = history
+        .halt
+        .as_ref()
+        .is_some_and(|it| it.template == rollout_id);
+    let is_due = admission == Admission::Accepted && !was_halted && !facts.checks_nothing;
+    let mut holds_restart = false;
+    if let Some(accepted) = history
+        .accepted
+        .as_ref()
+        .filter(|it| is_due && it.release().replicas == 1)
+    {
+        let check = Check {
+            workload,
+            history: &history,
+            accepted,
+            facts,
+            answers,
+        };
+        admission = admission.after_pod_check(check.run(&mut requested)?.as_ref());
+        holds_restart = admission != Admission::Accepted && requested.has_same_spec(accepted);
+    }
+    Ok(Choice {
+        in_force: match admission {
+            Admission::Accepted => Some(requested),
+            Admission::Kept(_) => kept,
+            Admission::Refused(_) => None,
+        },
+        admission,
+        rollout_id,
+        halt,
+        can_roll_back: !has_no_way_back && rollback::is_possible(workload, &history, facts),
+        holds_restart,
+        history,
+    })
+}
+
+/// Runs the guards of the kind. Before the first spec, they may need the version of its image.
+fn admit<W: Workload>(
+    workload: &W,
+    proposal: &Proposal<'_, W::Revision>,
+    facts: &Facts<'_>,
+    answers: &Answers<W::Revision>,
+) -> Result<Admission, Ask<W::Revision>> {
+    let admission = workload.admit(proposal);
+    let is_first = proposal.running.is_none() && facts.set.is_none();
+    if !is_first
+        || !facts.is_version_unknown
+        || facts.checks_nothing
+        || !version_check::may_ask(&admission)
+    {
+        return Ok(admission);
+    }
+    match &answers.version {
+        None => Err(Ask::Version(proposal.requested.clone())),
+        Some(ImageVersion::Unknown) => Ok(admission),
+        Some(ImageVersion::Awaited) => {
+            let image = proposal.requested.image_to_run().unwrap_or_default();
+            Ok(version_check::awaiting(&admission, &image))
+        }
+        Some(ImageVersion::Known(version)) => Ok(workload.admit(&Proposal {
+            version: Some(version),
+            ..*proposal
+        })),
+    }
+}
+
+impl<R: Revision> Choice<R> {
+    /// Returns the history to record with the pod template of brokers. A healthy revision becomes the proven
+    /// one just before it changes and after each rollout, because a broker may later fail for other reasons.
+    pub fn next_history(
+        &self,
+        workload: &impl Workload<Revision = R>,
+        set: Option<&StatefulSet>,
+        brokers: &[Broker],
+    ) -> History<R> {
+        let History {
+            accepted,
+            proven,
+            upgrade_from,
+            ..
+        } = &self.history;
+        let mut next = History {
+            accepted: self.in_force.clone(),
+            halt: self.halt.clone(),
+            ..History::default()
+        };
+        let (Some(accepted), Some(in_force)) = (accepted, &self.in_force) else {
+            return next;
+        };
+        let versions = (accepted.release().version, in_force.release().version);
+        next.upgrade_from = UpgradeFrom::next(upgrade_from.as_ref(), versions, brokers);
+        let has_same_pods = || {
+            accepted.variant().generation == in_force.variant().generation
+                && accepted.release().replicas == in_force.release().replicas
+                && workload.template(accepted) == workload.template(in_force)
+        };
+        next.proven = if !is_proven(accepted.release().replicas, set, brokers) {
+            proven.clone()
+        } else if accepted == in_force || has_same_pods() {
+            // It is recorded now, or the same change would cause two writes.
+            proven.as_ref().map(|_| in_force.clone())
+        } else {
+            Some(accepted.clone())
+        };
+        next
+    }
+}

@@ -1,0 +1,162 @@
+//! Chooses the generation, the images and the optional containers of a pod.
+
+use super::generation::{Feature, Generation};
+use super::history::History;
+use super::inputs::Facts;
+use super::revision::Optional::{Check, Launcher, Proxy};
+use super::revision::{Need, Revision};
+use super::workload::Workload;
+use crate::cluster::optional_containers::{Change, Start};
+use crate::guard::is_on;
+use crate::reason::Reason;
+
+/// Only the proxy hides aborted records, so then only the spec may take it away.
+pub(super) fn must_keep_proxy(facts: &Facts<'_>) -> bool {
+    facts.has_aborted_records && is_on::<Start>(Reason::TransactionsInUse)
+}
+
+/// Takes what nobody asked for out of the recorded revisions, if it keeps the pod from starting. The
+/// changed template then replaces the pod, as it does any pod that is down.
+pub(super) fn omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+    let (Some(accepted), Some(pod), Some(set)) =
+        (&history.accepted, &facts.start.broker, facts.set)
+    else {
+        return;
+    };
+    // The pod of an earlier template says nothing about this one.
+    if pod.ready || set.update_revision.as_ref() != Some(&pod.revision) {
+        return;
+    }
+    let keeps_proxy = must_keep_proxy(facts);
+    let has = |part| accepted.optional_image(part).is_some();
+    let mut start = facts.start.clone();
+    start.check.take_if(|_| !has(Check));
+    start.proxy.take_if(|_| !has(Proxy) || keeps_proxy);
+    start.launcher.take_if(|_| !has(Launcher));
+    start.has_tried_smaller_pod = accepted.variant().has_tried_smaller_pod && !keeps_proxy;
+    let Some(change) = start.change(facts.now) else {
+        return;
+    };
+    // After a rollback, the template is rendered from the proven spec.
+    let proven = history.proven.as_mut().filter(|_| history.halt.is_some());
+    for revision in history.accepted.iter_mut().chain(proven) {
+        apply(&change, revision, keeps_proxy);
+    }
+}
+
+fn apply<R: Revision>(change: &Change, revision: &mut R, keeps_proxy: bool) {
+    *revision = match change {
+        Change::OmitBoth(why) if !keeps_proxy => revision.without(&[Check, Proxy], why),
+        Change::OmitBoth(why) | Change::OmitCheck(why) => revision.without(&[Check], why),
+        Change::OmitProxy(why) | Change::TrySmallerPod(why) => revision.without(&[Proxy], why),
+        Change::OmitLauncher(why) => revision.without(&[Launcher], why),
+        Change::RestoreProxy => {
+            if revision.needs().proxy == Need::ByDefault {
+                let variant = revision.variant_mut();
+                variant.proxy_image.clone_from(&variant.trimmer_image);
+            }
+            return;
+        }
+    };
+    revision.variant_mut().has_tried_smaller_pod = matches!(change, Change::TrySmallerPod(_));
+}
+
+/// The only broker is killed at its start, perhaps because its write-ahead log was not trimmed. With the
+/// newest trimmer, it is killed for a reason that a new template would not fix.
+fn needs_repair<R: Revision>(accepted: &R, facts: &Facts<'_>) -> bool {
+    let variant = accepted.variant();
+    let is_newest =
+        variant.generation >= Generation::NEWEST && variant.trimmer_image.as_deref() == facts.image;
+    let is_killed = facts
+        .start
+        .broker
+        .as_ref()
+        .is_some_and(crate::cluster::Pod::is_killed_at_start);
+    is_killed && !is_newest && accepted.needs().trimmer != Need::No
+}
+
+fn is_stopped(facts: &Facts<'_>) -> bool {
+    facts.set.is_some_and(|set| set.replicas == 0)
+}
+
+/// Returns the requested spec with the variant that its pods would have. Running pods keep theirs until
+/// something else changes the template, and then get the newest, so an operator upgrade restarts nothing.
+pub(super) fn of_requested<W: Workload>(
+    workload: &W,
+    history: &History<W::Revision>,
+    requested: &W::Revision,
+    facts: &Facts<'_>,
+) -> W::Revision {
+    let accepted = history.accepted.as_ref();
+    let running_image = accepted
+        .map(Revision::variant)
+        .and_then(|it| it.proxy_image.as_ref().or(it.trimmer_image.as_ref()));
+    let mut newest = requested.with_generation(Generation::NEWEST);
+    if let Some(image) = facts.image.or(running_image.map(String::as_str)) {
+        newest = newest.with_image(image);
+    }
+    // An operator upgrade must not retry a halted rollout.
+    if let Some(halt) = &history.halt {
+        let all = Generation::all().map(|it| newest.with_generation(it));
+        if let Some(halted) = all
+            .filter(|it| workload.rollout_id(it) == halt.template)
+            .last()
+        {
+            return halted;
+        }
+    }
+    let Some(accepted) = accepted.filter(|it| !is_stopped(facts) && !needs_repair(*it, facts))
+    else {
+        return newest;
+    };
+    let mut kept = with_variant_of(&newest, accepted);
+    if workload.restarts(accepted, &kept) || !is_on::<Generation>(Reason::PodsOutdated) {
+        return newest;
+    }
+    // Without a live template, a newer operator's generation cannot be kept.
+    if facts.set.is_none() && kept.variant().is_of_a_newer_operator() {
+        kept.variant_mut().generation = Generation::NEWEST;
+    }
+    kept
+}
+
+fn with_variant_of<R: Revision>(newest: &R, accepted: &R) -> R {
+    let needs = newest.needs();
+    // A missing proxy otherwise counts as left out, and would not return when the opt-out is removed.
+    let has_opted_out =
+        accepted.needs().has_opted_out && accepted.variant().generation.has(Feature::Workarounds);
+    let mut variant = accepted.variant().clone();
+    if needs.proxy == Need::No || has_opted_out {
+        variant
+            .proxy_image
+            .clone_from(&newest.variant().proxy_image);
+    }
+    variant.trimmer_image.take_if(|_| needs.trimmer == Need::No);
+    variant.check_image.take_if(|_| !needs.check);
+    let mut kept = newest.clone();
+    *kept.variant_mut() = variant;
+    kept
+}
+
+/// Returns what runs while the requested spec is refused. That gets no check, so it stays as it is,
+/// unless the broker needs the newest trimmer to start at all.
+pub(super) fn of_kept<R: Revision>(accepted: &R, facts: &Facts<'_>) -> R {
+    let mut kept = accepted.clone();
+    if needs_repair(accepted, facts) {
+        let variant = kept.variant_mut();
+        variant.generation = Generation::NEWEST;
+        if let Some(image) = facts.image {
+            variant.trimmer_image = Some(image.to_owned());
+            // An older image lacks what the newer template asks of it.
+            for old in [&mut variant.proxy_image, &mut variant.check_image]
+                .into_iter()
+                .flatten()
+            {
+                image.clone_into(old);
+            }
+        }
+    } else if facts.set.is_none() && kept.variant().is_of_a_newer_operator() {
+        kept.variant_mut().generation = Generation::NEWEST;
+    }
+    kept
+}

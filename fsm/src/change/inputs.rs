@@ -1,0 +1,99 @@
+//! What is known before a choice, and what it can ask for.
+
+use chrono::{DateTime, Utc};
+
+use crate::cluster::image_check::ImageCheck;
+use crate::cluster::optional_containers::Start;
+use crate::cluster::pod_check::DryRun;
+use crate::cluster::{Broker, StatefulSet};
+
+/// What is observed at every reconcile. A connect has no StatefulSet and no brokers.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Facts<'a> {
+    pub now: DateTime<Utc>,
+    /// The operator's own image, which has the containers besides the first.
+    pub image: Option<&'a str>,
+    pub set: Option<&'a StatefulSet>,
+    pub brokers: &'a [Broker],
+    /// The pod of the first broker, with the state of each container. All are `None` without one.
+    pub start: Start,
+    /// A pod is missing, perhaps because Kubernetes refuses it.
+    pub lacks_pod: bool,
+    /// Without its proxy, the broker may show aborted records.
+    pub has_aborted_records: bool,
+    /// No pod is worth a check, as during a deletion.
+    pub checks_nothing: bool,
+    /// The owner wants a change applied whatever its check says, apart from that of a new image.
+    pub skips_pod_check: bool,
+    pub skipped_image: Option<&'a str>,
+    /// Only a Job can tell whether the requested image forms a cluster.
+    pub is_version_unknown: bool,
+}
+
+/// A check that the caller makes. It adds the result to the [`Answers`], and calls again.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Ask<R> {
+    /// Would Kubernetes admit this pod?
+    DryRun(R),
+    /// Is a Secret or ConfigMap of this pod gone?
+    References(R),
+    /// How far is the Job that tries this change, if it needs one? `new_image` must run in it.
+    Job {
+        before: R,
+        after: R,
+        new_image: Option<String>,
+    },
+    /// Which version has the image of this revision?
+    Version(R),
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Answers<R> {
+    pub dry_runs: Vec<(R, DryRun)>,
+    pub lacks_reference: Option<bool>,
+    pub job: Option<JobProgress>,
+    pub version: Option<ImageVersion>,
+}
+
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct JobProgress {
+    /// `None`: the change needs no Job.
+    pub state: Option<ImageCheck>,
+    /// The state is that of the proxy's container, because the first one has started.
+    pub is_of_proxy: bool,
+}
+
+/// What the image of a new cluster says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ImageVersion {
+    /// It gave no answer.
+    Unknown,
+    Awaited,
+    Known(String),
+}
+
+impl<R> Default for Answers<R> {
+    fn default() -> Self {
+        Self {
+            dry_runs: Vec::new(),
+            lacks_reference: None,
+            job: None,
+            version: None,
+        }
+    }
+}
+
+impl<R: Clone + PartialEq> Answers<R> {
+    pub(super) fn dry_run(&self, revision: &R) -> Result<&DryRun, Ask<R>> {
+        let found = self.dry_runs.iter().find(|(asked, _)| asked == revision);
+        found
+            .map(|(_, answer)| answer)
+            .ok_or_else(|| Ask::DryRun(revision.clone()))
+    }
+}

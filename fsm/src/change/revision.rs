@@ -1,0 +1,169 @@
+//! A spec, together with what the operator has chosen for its pod.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::generation::{Feature, Generation};
+use crate::cluster::rollback::Release;
+
+/// What the operator has chosen for a pod. It changes only when the pod is replaced anyway.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Variant {
+    #[serde(rename = "podGeneration", skip_serializing_if = "Generation::is_first")]
+    pub generation: Generation,
+    /// The image of each container besides the first. `None`: the pod has no such container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_image: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trimmer_image: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_image: Option<String>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub omits_launcher: bool,
+    /// Why the pod lacks something that nobody asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub omitted_because: Option<String>,
+    /// The proxy was left out once, because no node had room for the pod.
+    #[serde(rename = "triedSmallerPod", skip_serializing_if = "Not::not")]
+    pub has_tried_smaller_pod: bool,
+}
+
+impl Variant {
+    pub fn newest() -> Self {
+        Self {
+            generation: Generation::NEWEST,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if the operator was downgraded since it rendered this pod.
+    pub fn is_of_a_newer_operator(&self) -> bool {
+        self.generation > Generation::NEWEST
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Need {
+    #[default]
+    No,
+    /// The pod has it unless it then cannot start.
+    ByDefault,
+    Required,
+}
+
+/// What the pod of a spec needs besides its first container. The default is nothing.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Needs {
+    pub proxy: Need,
+    pub trimmer: Need,
+    pub check: bool,
+    pub launcher: bool,
+    /// The spec turns the default proxy off.
+    pub has_opted_out: bool,
+    /// A proxy could hide aborted records from the clients of this broker, and check their logins.
+    pub proxy_can_protect: bool,
+    pub proxy_can_check_logins: bool,
+}
+
+/// What a pod can start without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Optional {
+    Trimmer,
+    Check,
+    Proxy,
+    Launcher,
+}
+
+/// A spec with its [`Variant`].
+pub trait Revision: Clone + PartialEq {
+    fn variant(&self) -> &Variant;
+
+    fn variant_mut(&mut self) -> &mut Variant;
+
+    /// Returns true if the revisions differ at most in their variant.
+    fn has_same_spec(&self, other: &Self) -> bool;
+
+    fn release(&self) -> Release<'_>;
+
+    fn needs(&self) -> Needs {
+        Needs::default()
+    }
+
+    /// The image that a Job must run successfully before the pod gets it.
+    fn image_to_run(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the image of a part that the pod has although the spec does not ask for it.
+    fn optional_image(&self, part: Optional) -> Option<&String> {
+        let variant = self.variant();
+        let needs = self.needs();
+        let (image, is_optional) = match part {
+            Optional::Trimmer => (&variant.trimmer_image, needs.trimmer != Need::Required),
+            Optional::Check => (&variant.check_image, true),
+            Optional::Proxy => (&variant.proxy_image, needs.proxy == Need::ByDefault),
+            Optional::Launcher => (
+                &variant.check_image,
+                needs.launcher
+                    && !variant.omits_launcher
+                    && variant.generation.has(Feature::Launcher),
+            ),
+        };
+        image.as_ref().filter(|_| is_optional)
+    }
+
+    /// Returns this revision without those of the `parts` that the spec does not ask for.
+    #[must_use]
+    fn without(&self, parts: &[Optional], why: &str) -> Self {
+        let mut smaller = self.clone();
+        let variant = smaller.variant_mut();
+        for part in parts
+            .iter()
+            .filter(|it| self.optional_image(**it).is_some())
+        {
+            match part {
+                Optional::Trimmer => variant.trimmer_image = None,
+                Optional::Check => variant.check_image = None,
+                Optional::Proxy => variant.proxy_image = None,
+                Optional::Launcher => variant.omits_launcher = true,
+            }
+            variant.omitted_because = Some(why.to_owned());
+        }
+        smaller
+    }
+
+    /// Returns this revision with everything that it needs, from this image.
+    #[must_use]
+    fn with_image(&self, image: &str) -> Self {
+        let needs = self.needs();
+        let mut complete = self.clone();
+        let variant = complete.variant_mut();
+        variant.proxy_image = (needs.proxy != Need::No).then(|| image.to_owned());
+        variant.trimmer_image = (needs.trimmer != Need::No).then(|| image.to_owned());
+        variant.check_image = needs.check.then(|| image.to_owned());
+        variant.omits_launcher = false;
+        complete
+    }
+
+    #[must_use]
+    fn with_generation(&self, generation: Generation) -> Self {
+        let mut revision = self.clone();
+        revision.variant_mut().generation = generation;
+        revision
+    }
+
+    /// Returns true if the pod has a proxy that hides aborted records.
+    fn hides_aborted_records(&self) -> bool {
+        let variant = self.variant();
+        variant.generation.has(Feature::Workarounds)
+            && variant.proxy_image.is_some()
+            && self.needs().proxy_can_protect
+    }
+}

@@ -1,0 +1,130 @@
+//! Checks the choice of what runs against the true state.
+
+use rivven_fsm::change::{Logins, Network, Revision};
+use rivven_fsm::cluster::{Object, Step};
+use rivven_fsm::{ConditionType, Decision, Phase};
+
+use super::spec::{Spec, Template};
+use super::state::Cluster;
+use crate::sequences::catalog::Property::{
+    AbortedStayHidden, CheckedFirst, QuietUpgrade, RequestedRuns, RollbackCanStart,
+    RollbackKeepsAccess,
+};
+use crate::sequences::run::Checks;
+
+impl Cluster {
+    pub fn check_requested(&self, decision: &Decision<Step>, checks: &mut Checks) {
+        let is_refused = decision
+            .condition(ConditionType::SpecAccepted)
+            .is_some_and(|it| it.status != true.into());
+        if decision.phase == Phase::Ready
+            && decision.steps.is_empty()
+            && !self.objects.paused
+            && !is_refused
+        {
+            let owners = self.spec.template(self.restarts).owners;
+            let runs = self.template.is_some_and(|it| it.owners == owners);
+            let is_recorded = self
+                .history
+                .accepted
+                .as_ref()
+                .is_some_and(|it| it.has_same_spec(&self.spec));
+            checks.require(RequestedRuns, runs && is_recorded);
+        }
+    }
+
+    pub fn check_choice(&self, step: &Step, checks: &mut Checks) {
+        let (Some(before), Some(after)) = (&self.history.accepted, &self.desired.accepted) else {
+            return;
+        };
+        let (Some(live), Some(next)) = (self.template, self.desired_template) else {
+            return;
+        };
+        let is_single = before.release().replicas == 1;
+        if let (Step::HaltRollout { .. }, Some(proven)) = (step, &self.history.proven) {
+            let target = proven.template(self.restarts);
+            let can_start = self.obstacles.admit(&target) && !self.obstacles.lack_secret(&target);
+            // With the same spec, the newer pod lacks the same.
+            let is_checked =
+                is_single && proven.release().replicas == 1 && !proven.has_same_spec(&self.spec);
+            checks.require(RollbackCanStart, can_start || !is_checked);
+        }
+        if *step != Step::Apply(Object::StatefulSet) {
+            return;
+        }
+        let loses_proxy = before.hides_aborted_records() && !after.hides_aborted_records();
+        checks.require(
+            AbortedStayHidden,
+            !self.findings.has_aborted_records || !loses_proxy || self.spec.pod.disables_proxy,
+        );
+        if let (Some(_), Some(proven)) = (&self.desired.halt, &self.history.proven) {
+            let is_narrow = is_within(&after.network, &before.network)
+                && is_within(&after.network, &proven.network);
+            let is_comparable = proven
+                .logins
+                .zip(before.logins)
+                .is_some_and(|(a, b)| a.by_certificate == b.by_certificate);
+            let is_strict = is_as_strict(after.logins, proven.logins)
+                && (!is_comparable || is_as_strict(after.logins, before.logins));
+            return checks.require(RollbackKeepsAccess, is_narrow && is_strict);
+        }
+        let is_running = self
+            .objects
+            .stateful_set
+            .as_ref()
+            .is_some_and(|it| it.replicas > 0);
+        let is_healthy = is_running
+            && self.serves(0)
+            && self.process(0).template.map(Template::without_memory)
+                == Some(live.without_memory());
+        if !is_healthy
+            || self.history.halt.is_some()
+            || live.without_memory() == next.without_memory()
+        {
+            return;
+        }
+        checks.require(
+            QuietUpgrade,
+            live.without_memory().owners != next.without_memory().owners,
+        );
+        if is_single && before.template(0) != after.template(0) {
+            checks.require(CheckedFirst, self.passes_checks(before, after));
+        }
+    }
+
+    fn passes_checks(&self, before: &Spec, after: &Spec) -> bool {
+        let live = before.template(0);
+        let mut next = after.template(0);
+        if !self.obstacles.admit(&next) {
+            return false;
+        }
+        let proven = self.history.proven.as_ref().map(|it| it.template(0));
+        if proven == Some(next) {
+            return true;
+        }
+        // The broker starts without a proxy that it can do without.
+        next.proxy
+            .take_if(|_| after.logins.is_none() && !self.findings.has_aborted_records);
+        let is_new = [Some(live), proven]
+            .iter()
+            .flatten()
+            .all(|it| it.owners.version != next.owners.version);
+        !self.obstacles.fail_job(&live, &next, is_new)
+    }
+}
+
+fn is_within(inner: &Network, outer: &Network) -> bool {
+    let has_clients = match (&inner.clients, &outer.clients) {
+        (Some(inner), Some(outer)) => inner.is_subset(outer),
+        (_, outer) => outer.is_none(),
+    };
+    has_clients && (outer.has_external_access || !inner.has_external_access)
+}
+
+fn is_as_strict(logins: Option<Logins>, other: Option<Logins>) -> bool {
+    other.is_none_or(|other| {
+        logins.is_some_and(|it| {
+            (it.has_rules || !other.has_rules) && (other.is_audited || !it.is_audited)
+        })
+    })
+}

@@ -1,0 +1,274 @@
+//! The spec of a cluster, its pod, and what can keep that from starting. The operator's own function
+//! chooses between them.
+
+use std::fmt::Write;
+
+use rivven_fsm::change::{
+    self, Feature, Generation, Logins, Need, Needs, Network, Optional, Proposal, Revision, Variant,
+    Workload,
+};
+use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::cluster::rollback::Release;
+use rivven_fsm::cluster::{Admission, Candidate, Observation, admit};
+
+pub type History = change::History<Spec>;
+
+#[derive(Clone, PartialEq)]
+pub struct Spec {
+    pub candidate: Candidate,
+    pub pod: PodSpec,
+    pub network: Network,
+    pub logins: Option<Logins>,
+    pub variant: Variant,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct PodSpec {
+    pub setting: u32,
+    /// It changes without a restart, so it is no part of the revision.
+    pub memory: u32,
+    pub crashes: bool,
+    pub exceeds_quota: bool,
+    /// The Secret that it needs.
+    pub secret: u32,
+    pub disables_proxy: bool,
+}
+
+/// An image is the number of its operator.
+#[derive(Clone, Copy, PartialEq)]
+pub struct Template {
+    pub owners: OwnersPart,
+    pub generation: Generation,
+    pub proxy: Option<u8>,
+    pub trimmer: Option<u8>,
+    pub check: Option<u8>,
+    pub has_launcher: bool,
+}
+
+/// What the owner of the cluster decides.
+#[derive(Clone, Copy, PartialEq)]
+pub struct OwnersPart {
+    pub version: u64,
+    pub pod: PodSpec,
+    pub has_logins: bool,
+    pub restarts: u32,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Obstacles {
+    pub missing_image: Option<u8>,
+    pub missing_version: Option<u64>,
+    pub deleted_secret: Option<u32>,
+    pub has_no_quota_for_proxy: bool,
+    pub is_launcher_broken: bool,
+}
+
+impl Obstacles {
+    pub fn admit(&self, it: &Template) -> bool {
+        !(it.owners.pod.exceeds_quota || self.has_no_quota_for_proxy && it.proxy.is_some())
+    }
+
+    pub fn lack_secret(&self, it: &Template) -> bool {
+        self.deleted_secret == Some(it.owners.pod.secret)
+    }
+
+    pub fn lack_image(&self, image: Option<u8>) -> bool {
+        image.is_some() && image == self.missing_image
+    }
+
+    /// Whether a Job with what has changed would fail.
+    pub fn fail_job(&self, before: &Template, after: &Template, is_new_image: bool) -> bool {
+        is_new_image && self.missing_version == Some(after.owners.version)
+            || self.lack_secret(after) && !self.lack_secret(before)
+            || self.lack_image(after.proxy) && after.proxy != before.proxy
+    }
+}
+
+impl Spec {
+    pub fn template(&self, restarts: u32) -> Template {
+        let variant = &self.variant;
+        let image = |image: &Option<String>, is_due: bool| {
+            image
+                .as_ref()
+                .filter(|_| is_due)
+                .map(|it| it.parse().unwrap_or(0))
+        };
+        let has = |feature| variant.generation.has(feature);
+        Template {
+            owners: OwnersPart {
+                version: version_key(&self.candidate.requested.version).unwrap_or_default()[1],
+                pod: self.pod,
+                has_logins: self.logins.is_some(),
+                restarts,
+            },
+            generation: variant.generation,
+            proxy: image(
+                &variant.proxy_image,
+                has(Feature::Workarounds) || self.logins.is_some(),
+            ),
+            trimmer: image(&variant.trimmer_image, has(Feature::Trimmer)),
+            check: image(&variant.check_image, has(Feature::VolumeCheck)),
+            has_launcher: self.optional_image(Optional::Launcher).is_some(),
+        }
+    }
+}
+
+impl Template {
+    pub const fn without_memory(mut self) -> Self {
+        self.owners.pod.memory = 0;
+        self
+    }
+
+    /// The StatefulSet's name for it, which is short for a plain one.
+    pub fn revision(&self) -> String {
+        let OwnersPart {
+            version,
+            pod,
+            has_logins,
+            restarts,
+        } = self.owners;
+        let mut name = format!("v{version}-r{}", pod.setting);
+        let newer = self.generation.later().count();
+        let parts = [
+            ("restart", restarts as usize),
+            ("secret", pod.secret as usize),
+            ("older", newer),
+            ("proxy", self.proxy.map_or(0, |it| usize::from(it) + 1)),
+            ("trimmer", self.trimmer.map_or(0, |it| usize::from(it) + 1)),
+            ("check", self.check.map_or(0, |it| usize::from(it) + 1)),
+            ("launcher", self.has_launcher.into()),
+            ("logins", has_logins.into()),
+            ("direct", pod.disables_proxy.into()),
+            ("large", pod.exceeds_quota.into()),
+            ("broken", pod.crashes.into()),
+        ];
+        for (part, number) in parts.into_iter().filter(|(_, number)| *number > 0) {
+            let _ = write!(name, "-{part}{number}");
+        }
+        name
+    }
+}
+
+impl Revision for Spec {
+    fn variant(&self) -> &Variant {
+        &self.variant
+    }
+
+    fn variant_mut(&mut self) -> &mut Variant {
+        &mut self.variant
+    }
+
+    fn has_same_spec(&self, other: &Self) -> bool {
+        self.pod == other.pod
+            && self.logins == other.logins
+            && self.network == other.network
+            && self.candidate == other.candidate
+    }
+
+    fn release(&self) -> Release<'_> {
+        let requested = &self.candidate.requested;
+        Release::new("image", &requested.version, requested.replicas)
+    }
+
+    fn image_to_run(&self) -> Option<String> {
+        Some(self.candidate.requested.version.clone())
+    }
+
+    fn needs(&self) -> Needs {
+        let mut needs = Needs::default();
+        if self.candidate.capabilities.clustering {
+            return needs;
+        }
+        needs.proxy = match self.logins {
+            Some(_) => Need::Required,
+            None if self.pod.disables_proxy => Need::No,
+            None => Need::ByDefault,
+        };
+        needs.trimmer = Need::ByDefault;
+        needs.check = true;
+        needs.launcher = true;
+        needs.has_opted_out = self.pod.disables_proxy;
+        needs.proxy_can_protect = true;
+        needs.proxy_can_check_logins = true;
+        needs
+    }
+}
+
+pub struct BrokerPods<'a> {
+    pub seen: &'a Observation,
+    pub history: &'a History,
+    pub live: Option<Template>,
+    pub restarts: u32,
+}
+
+impl BrokerPods<'_> {
+    pub fn candidate(
+        &self,
+        requested: &Spec,
+        running: Option<&Spec>,
+        halted: Option<&str>,
+    ) -> Candidate {
+        Candidate {
+            accepted: running.map(|it| it.candidate.requested.clone()),
+            clusters: self
+                .history
+                .accepted
+                .as_ref()
+                .unwrap_or(requested)
+                .candidate
+                .capabilities
+                .clustering,
+            partitions: self.seen.partitions.clone(),
+            moves: self.seen.moves.clone(),
+            provisioned_bytes: self.seen.claims().filter_map(|it| it.capacity).max(),
+            halted: halted.map(str::to_owned),
+            ..requested.candidate.clone()
+        }
+    }
+}
+
+impl Workload for BrokerPods<'_> {
+    type Revision = Spec;
+    type Template = Template;
+
+    fn template(&self, spec: &Spec) -> Template {
+        spec.template(self.restarts)
+    }
+
+    fn hash(&self, spec: &Spec) -> String {
+        format!("{}-{}", self.template(spec).revision(), spec.pod.memory)
+    }
+
+    fn restarts(&self, accepted: &Spec, next: &Spec) -> bool {
+        let before = accepted.template(self.live.map_or(self.restarts, |it| it.owners.restarts));
+        before.without_memory() != self.template(next).without_memory()
+    }
+
+    fn changed_fields(&self, _: &Spec, _: &Spec) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn admit(&self, it: &Proposal<'_, Spec>) -> Admission {
+        admit(&self.candidate(it.requested, it.running, it.halted))
+    }
+
+    fn network(&self, spec: &Spec) -> Network {
+        spec.network.clone()
+    }
+
+    fn logins(&self, spec: &Spec) -> Option<Logins> {
+        spec.logins
+    }
+
+    fn set_network(&self, target: &mut Spec, _: &Spec, network: Network) {
+        target.network = network;
+    }
+
+    fn set_logins(&self, target: &mut Spec, _: &Spec, logins: Logins) {
+        target.logins = Some(logins);
+    }
+
+    fn set_retention(&self, target: &mut Spec, newer: &Spec) {
+        target.candidate.requested.storage_bytes = newer.candidate.requested.storage_bytes;
+    }
+}

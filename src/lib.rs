@@ -8,6 +8,8 @@
 //! `docs/dev/architecture.md` explains them.
 
 mod access;
+#[doc(hidden)]
+pub mod annotations;
 pub mod api;
 #[doc(hidden)]
 pub mod backup;

@@ -52,6 +52,8 @@ pub(crate) struct State {
     pub auth: Option<Box<(Token, Option<Login>)>>,
     /// The hash of the Job that asked its image for the version, and the answer.
     pub image_version: Option<Box<(String, Option<String>)>>,
+    /// The hash of a check's pod, and when the broker's node had no room for it.
+    pub own_node_full: Option<Box<(String, DateTime<Utc>)>>,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,

@@ -1,6 +1,9 @@
-//! Names, labels and ports, in one place.
+//! Names, labels and ports, in one place. The operator itself reaches annotations through
+//! `crate::annotations`; their keys are here for other programs.
 
 use std::collections::BTreeMap;
+
+use crate::annotations;
 
 /// Prefix of the operator's labels and annotations.
 pub const PREFIX: &str = "rivven.io/";
@@ -13,64 +16,46 @@ pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "rivven-op
 /// Label and value of the operator's pods, which the brokers' network policy admits.
 pub const OPERATOR: (&str, &str) = ("rivven.io/operator", "true");
 /// Annotation of the StatefulSet: the spec that is in force, as JSON.
-pub const ACCEPTED_SPEC: &str = "rivven.io/accepted-spec";
+pub const ACCEPTED_SPEC: &str = annotations::ACCEPTED_SPEC.key;
 /// Annotation of the StatefulSet: the last spec with which all brokers were healthy, as JSON.
-pub const PROVEN_SPEC: &str = "rivven.io/proven-spec";
+pub const PROVEN_SPEC: &str = annotations::PROVEN_SPEC.key;
 /// Annotation of the StatefulSet: which template's rollout was halted, and why, as JSON.
-pub const HALTED: &str = "rivven.io/halted";
+pub const HALTED: &str = annotations::HALTED.key;
 /// Annotation of a cluster: changing its value triggers a rolling restart.
-pub const RESTARTED_AT: &str = "rivven.io/restarted-at";
+pub const RESTARTED_AT: &str = annotations::RESTARTED_AT.key;
 /// Annotation of a pod: requests an orderly restart of its broker.
-pub const RESTART: &str = "rivven.io/restart";
+pub const RESTART: &str = annotations::RESTART.key;
 /// Annotation of a cluster: a version to accept even if it is older or skips a minor release.
-pub const FORCE_VERSION: &str = "rivven.io/force-version";
+pub const FORCE_VERSION: &str = annotations::FORCE_VERSION.key;
 /// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod that has [`RESTART`]:
 /// this restart ignores maintenance windows.
-pub const RESTART_NOW: &str = "rivven.io/restart-now";
-/// Annotation of a cluster: the image that the broker may get without a check.
-pub(crate) const SKIP_IMAGE_CHECK: &str = "rivven.io/skip-image-check";
-/// Annotation of a cluster or a connect: a change of its pods is applied without a check.
-pub(crate) const SKIP_POD_CHECK: &str = "rivven.io/skip-pod-check";
-/// Annotation of a connect's ConfigMap: the last pod settings that ran, and the attempt to change
-/// them, as JSON.
-pub(crate) const ROLLOUT: &str = "rivven.io/rollout";
-/// Annotation of a connect's ConfigMap and pods: it runs the worker in the operator's image.
-pub(crate) const BUNDLED_WORKER: &str = "rivven.io/bundled-worker";
-/// Annotation of a follower's pod: the version of the Secret with its store's credentials.
-pub(crate) const STORE_SECRET: &str = "rivven.io/store-secret";
-/// Annotation of a cluster: the state of its canary topic, as JSON.
-pub(crate) const CANARY: &str = "rivven.io/canary";
-/// Annotation of the StatefulSet: the version before an upgrade, until a container of the new one
-/// has started, as JSON.
-pub(crate) const UPGRADE_FROM: &str = "rivven.io/upgrade-from";
-/// Annotation of the StatefulSet: the revisions whose pods can be resized to its template, as JSON.
-pub(crate) const RESIZABLE: &str = "rivven.io/resizable";
+pub const RESTART_NOW: &str = annotations::RESTART_NOW.key;
 /// Annotation of a claim: the size in bytes that the operator last requested.
-pub const ASKED: &str = "rivven.io/asked-bytes";
+pub const ASKED: &str = annotations::ASKED.key;
 /// Annotation of a claim: the time of that request.
-pub const ASKED_AT: &str = "rivven.io/asked-at";
+pub const ASKED_AT: &str = annotations::ASKED_AT.key;
 /// Annotation of a claim: the target size in bytes when the cluster's volumes were auto-expanded.
-pub const GROWS_TO: &str = "rivven.io/grows-to-bytes";
+pub const GROWS_TO: &str = annotations::GROWS_TO.key;
 /// Finalizer of every kind.
 pub const FINALIZER: &str = "rivven.io/finalizer";
 /// Annotation of a cluster: its own uid, set once its brokers have formed a cluster.
-pub const FORMED: &str = "rivven.io/formed";
+pub const FORMED: &str = annotations::FORMED.key;
 /// Annotation of a cluster: the replica reassignments in progress.
-pub const MOVES: &str = "rivven.io/moves";
+pub const MOVES: &str = annotations::MOVES.key;
 /// Annotation of a claim: the time since which its departing broker has held no replica.
-pub const EMPTY_SINCE: &str = "rivven.io/empty-since";
+pub const EMPTY_SINCE: &str = annotations::EMPTY_SINCE.key;
 /// Annotation of a claim: the backup that it was created for, until the restore completes.
-pub const RESTORING: &str = "rivven.io/restoring";
+pub const RESTORING: &str = annotations::RESTORING.key;
 /// Annotation of a cluster: allows it to adopt the volumes of a deleted cluster.
-pub const ADOPT_VOLUMES: &str = "rivven.io/adopt-volumes";
+pub const ADOPT_VOLUMES: &str = annotations::ADOPT_VOLUMES.key;
 /// Annotation of a topic: the uid of the cluster on which this object created or adopted its topic.
-pub const TOPIC_MARK: &str = "rivven.io/topic-cluster-uid";
+pub const TOPIC_MARK: &str = annotations::TOPIC_MARK.key;
 /// Annotation of a topic: its creation time in Unix milliseconds, by the broker's clock. Older
 /// records belong to a previous topic.
-pub const TOPIC_MADE_AT: &str = "rivven.io/topic-made-at";
+pub const TOPIC_MADE_AT: &str = annotations::TOPIC_MADE_AT.key;
 /// Annotation of a cluster: its client port admits other namespaces only if the spec lists them.
 /// Older clusters lack it and may have clients anywhere.
-pub const CLIENTS: &str = "rivven.io/clients";
+pub const CLIENTS: &str = annotations::CLIENTS.key;
 /// Annotations of custom resources that must survive when users replace the metadata. The status
 /// keeps a copy (`k8s::remembered`).
 pub const REMEMBERED: [&str; 8] = [
@@ -84,19 +69,19 @@ pub const REMEMBERED: [&str; 8] = [
     TOPIC_MADE_AT,
 ];
 /// Annotation of a topic: allows it to adopt a topic that it did not create.
-pub const ADOPT_TOPIC: &str = "rivven.io/adopt";
+pub const ADOPT_TOPIC: &str = annotations::ADOPT_TOPIC.key;
 /// Annotation of a cluster: the only topics that other namespaces may adopt, comma-separated.
-pub const ADOPTABLE_TOPICS: &str = "rivven.io/adoptable-topics";
+pub const ADOPTABLE_TOPICS: &str = annotations::ADOPTABLE_TOPICS.key;
 /// Annotation of an object: its annotations from the spec, so that removed ones can be pruned.
-pub const ANNOTATIONS: &str = "rivven.io/annotations";
+pub const ANNOTATIONS: &str = annotations::ANNOTATIONS.key;
 /// Annotation of an object: its labels from the spec, so that removed ones can be pruned.
-pub const LABELS: &str = "rivven.io/labels";
+pub const LABELS: &str = annotations::LABELS.key;
 /// Annotation of a broker's pod: the hash of the RBAC rules that it was started with.
-pub const RULES: &str = "rivven.io/rules-hash";
+pub const RULES: &str = annotations::RULES.key;
 /// Annotation of a broker's pod: the LSN up to which its write-ahead log is in the segments.
-pub const REPLAYED: &str = "rivven.io/replayed-lsn";
+pub const REPLAYED: &str = annotations::REPLAYED.key;
 /// Annotation of a broker's pod: the hash of the users file that it was started with.
-pub const USERS: &str = "rivven.io/users-hash";
+pub const USERS: &str = annotations::USERS.key;
 /// Key of a Secret with users: the file that brokers read.
 pub const USERS_KEY: &str = "users.yaml";
 /// Key of the operator's username in the users Secret and in `rivven-{name}-auth`, named as in
@@ -109,7 +94,7 @@ pub const ACLS_KEY: &str = "acls.yaml";
 /// Key of the admin token in Secret `rivven-{name}-auth`.
 pub const TOKEN_KEY: &str = "token";
 /// Annotation of a broker's pod: the hash of the certificate that it was started with.
-pub const CERTIFICATE_HASH: &str = "rivven.io/certificate-hash";
+pub const CERTIFICATE_HASH: &str = annotations::CERTIFICATE_HASH.key;
 /// Key in the ConfigMap: the brokers' certificate, without the private key.
 pub const CERTIFICATE_KEY: &str = "tls.crt";
 /// Key in the ConfigMap: the CA certificates that brokers trust.
@@ -127,100 +112,50 @@ pub(crate) const PROXY_CONTAINER: &str = "tls-proxy";
 pub(crate) const TRIMMER_CONTAINER: &str = "wal-trimmer";
 /// Name of the init container that checks and repairs a broker's volume.
 pub(crate) const CHECK_CONTAINER: &str = "check-volume";
-/// Annotation of a broker's pod: its proxy works around the broker's faults.
-pub(crate) const WORKAROUNDS: &str = "rivven.io/workarounds";
-/// Annotation of a broker's pod: its proxy enforces `maxMessageBytes` of topics.
-pub(crate) const MESSAGE_LIMITS: &str = "rivven.io/message-limits";
-/// Annotation of a StatefulSet and its ConfigMap: the network access that stays until the brokers check
-/// what the accepted spec asks for.
-pub(crate) const HELD_ACCESS: &str = "rivven.io/held-access";
-/// Annotation of a StatefulSet and its ConfigMap: the generation of the cluster that turned logins off.
-pub(crate) const LOGINS_ENDED: &str = "rivven.io/logins-ended";
-/// Annotation of a cluster: the value of [`LOGINS_ENDED`] that a person has accepted.
-pub(crate) const CONFIRM_OPEN: &str = "rivven.io/confirm-open";
-/// Annotation of a cluster: the id of the damage to its volume that a person has accepted.
-pub(crate) const CONFIRM_DAMAGE: &str = "rivven.io/confirm-damage";
-/// Annotation of a broker's pod: the Secrets of its TLS proxy, as JSON.
-pub(crate) const TLS_PROXY: &str = "rivven.io/tls-proxy";
-/// Annotation of a broker's pod: its proxy checks logins. Annotation of a cluster's ConfigMap: `auth` of
-/// the accepted spec, as JSON, if its proxy will.
-pub(crate) const LOGINS: &str = "rivven.io/logins";
-/// Annotation of a broker's pod. A change makes the kubelet refresh the mounted access Secret.
-pub(crate) const ACCESS_REFRESHED_AT: &str = "rivven.io/access-refreshed-at";
 /// Key of the access Secret: the policy that the proxy enforces.
 pub(crate) const ACCESS_KEY: &str = "access.json";
-/// Annotation of a user: a new value rotates its generated password.
-pub(crate) const ROTATE: &str = "rivven.io/rotate";
 /// Label: the connect an object belongs to.
 pub const CONNECT: &str = "rivven.io/connect";
 /// Label: the number of a worker.
 pub const WORKER: &str = "rivven.io/worker";
 /// Annotation of a worker's pod: which connectors it runs.
-pub const CONNECTORS: &str = "rivven.io/connectors";
+pub const CONNECTORS: &str = annotations::CONNECTORS.key;
 /// Annotation of a worker's pod: the hash of its template. Annotation of a workload: the hash of
 /// the desired pod template at the last write.
-pub const TEMPLATE: &str = "rivven.io/template";
+pub const TEMPLATE: &str = annotations::TEMPLATE.key;
 /// Annotation of a workload: the labels and annotations that its pod template has from the spec.
-pub const POD_METADATA: &str = "rivven.io/pod-metadata";
+pub const POD_METADATA: &str = annotations::POD_METADATA.key;
 /// Annotation of a worker's pod: salted hash of the secrets that it takes from the environment.
-pub const SECRETS: &str = "rivven.io/secrets";
+pub const SECRETS: &str = annotations::SECRETS.key;
 /// Annotation of a connect's ConfigMap, the ledger: which worker may run which connectors, as JSON.
-pub const PLACEMENT: &str = "rivven.io/placement";
+pub const PLACEMENT: &str = annotations::PLACEMENT.key;
 /// Annotation of the ConfigMap of a cluster or a connect: the unwatched objects that were created,
 /// so that they can be deleted when they are no longer desired.
-pub const UNWATCHED: &str = "rivven.io/unwatched";
+pub const UNWATCHED: &str = annotations::UNWATCHED.key;
 /// Annotation of a cluster's ConfigMap: third-party changes to the StatefulSet, kept as JSON while
 /// it is recreated.
-pub const REPLACED: &str = "rivven.io/replaced";
+pub const REPLACED: &str = annotations::REPLACED.key;
 /// Annotation of a worker's Job: the hash of its source's spec.
-pub const SOURCE: &str = "rivven.io/source";
+pub const SOURCE: &str = annotations::SOURCE.key;
 /// Key in a worker's Secret: the salt for the hash of the variables. Not a variable itself.
 pub const SALT_KEY: &str = "salt";
-
-/// Annotation of a Service: its `loadBalancerSourceRanges` come from the spec. Ranges that somebody
-/// else set are never removed.
-pub(crate) const SOURCE_RANGES: &str = "rivven.io/source-ranges";
 
 /// Label: the backup an object belongs to.
 pub const BACKUP: &str = "rivven.io/backup";
 /// Annotation of a backup: the result of the last successful run, as JSON.
-pub const LAST_BACKUP: &str = "rivven.io/last-backup";
-/// Annotation of a backup: the protected restore points that may expire, separated by commas.
-pub(crate) const CONFIRM_LOSS: &str = "rivven.io/confirm-loss";
-/// Annotation of a backup: the newest gap whose records a person has accepted as lost.
-pub(crate) const CONFIRM_GAPS: &str = "rivven.io/confirm-gaps";
-/// Annotation of a backup: the uid of the cluster whose archive it may take over.
-pub(crate) const TAKE_OVER_ARCHIVE: &str = "rivven.io/take-over-archive";
-/// Annotation of a backup: the time of the last successful rehearsal.
-pub(crate) const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
-/// Annotation of a backup's pod: the hash of its archive's location.
-pub(crate) const ARCHIVE: &str = "rivven.io/archive";
+pub const LAST_BACKUP: &str = annotations::LAST_BACKUP.key;
 /// Label of a follower's pod: the hash of the name of its archive's claim.
 pub(crate) const ARCHIVE_CLAIM: &str = "rivven.io/archive-claim";
-/// Annotation of a cluster: its volume was restored, and no record expires until this is deleted.
-pub(crate) const RESTORED: &str = "rivven.io/restored";
-/// The end of the value of [`RESTORED`] if the backup had no records.
+/// The end of the value of the annotation `rivven.io/restored` if the backup had no records.
 pub(crate) const NO_RECORDS: &str = " (no records)";
-/// In the value of [`RESTORED`], before the description of what the backup lacked.
+/// In the value of the annotation `rivven.io/restored`, before the description of what the backup lacked.
 pub(crate) const WITHOUT: &str = " without ";
-/// Annotation of a cluster: requests a rebuild, up to a time or `latest`.
-pub(crate) const REBUILD: &str = "rivven.io/rebuild";
-/// Annotation of a cluster: the stage of its rebuild, as JSON.
-pub(crate) const REBUILD_STATE: &str = "rivven.io/rebuild-state";
-/// Annotation of a cluster: what its rebuilds could not restore and what its proxy found lost, one line each.
-pub(crate) const RECORDS_LOST: &str = "rivven.io/records-lost";
-/// Annotation of a cluster: the hashes of the proxy's losses that were added to [`RECORDS_LOST`].
-pub(crate) const LOSSES_SEEN: &str = "rivven.io/losses-seen";
-/// Annotation of a claim: its volume may have aborted records, which only the proxy hides.
-pub(crate) const ABORTED_RECORDS: &str = "rivven.io/aborted-records";
-/// Annotation of a connect: the records that retention deleted before its sinks delivered them.
-pub(crate) const UNDELIVERED: &str = "rivven.io/undelivered";
 /// Label: the restore an object belongs to.
 pub const RESTORE: &str = "rivven.io/restore";
 /// Annotation of a restore: its result, as JSON.
-pub const LAST_RESTORE: &str = "rivven.io/last-restore";
+pub const LAST_RESTORE: &str = annotations::LAST_RESTORE.key;
 /// Annotation of a backup's CronJob: the time at which its schedule was set.
-pub const SINCE: &str = "rivven.io/since";
+pub const SINCE: &str = annotations::SINCE.key;
 
 /// Client protocol.
 pub const CLIENT_PORT: u16 = 9292;
@@ -337,6 +272,14 @@ pub(crate) fn client_address(cluster: &str, namespace: &str, domain: &str) -> St
     format!(
         "{}.{namespace}.svc.{domain}:{CLIENT_PORT}",
         client_service(cluster)
+    )
+}
+
+/// The command that restarts the brokers of a cluster.
+pub(crate) fn restart_command(namespace: &str, cluster: &str) -> String {
+    let when = r#""$(date)""#;
+    format!(
+        "kubectl annotate rivvencluster {cluster} --namespace {namespace} --overwrite {RESTARTED_AT}={when}"
     )
 }
 

@@ -36,6 +36,16 @@ pub(crate) struct Settings {
     pub node_recovery: bool,
 }
 
+/// What the operator knows without a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Known<'a> {
+    pub caches: &'a Caches,
+    pub memory: &'a Memory,
+    pub settings: &'a Settings,
+    /// The program only plans, and reads no Secrets.
+    pub plan_only: bool,
+}
+
 /// Limits the work that takes much memory or processor time.
 pub(crate) struct Limits {
     pub secret_reads: Permits,
@@ -111,6 +121,15 @@ impl Observer {
     #[must_use]
     pub fn with_kubelets(self, kubelets: Option<Kubelets>) -> Self {
         Self { kubelets, ..self }
+    }
+
+    pub(crate) const fn known(&self) -> Known<'_> {
+        Known {
+            caches: &self.caches,
+            memory: &self.memory,
+            settings: &self.settings,
+            plan_only: self.reader.plan_only,
+        }
     }
 
     /// Returns the watch caches.

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::render::Desired;
+use crate::annotations;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
@@ -46,7 +47,7 @@ pub(super) async fn write_secret(
 pub(super) async fn refresh_pod(ctx: &Context, cluster: ObjectKey<'_>, access: &mut Access) {
     access.refreshed_at = Some(Instant::now());
     let pod = names::pod(cluster.name, 0);
-    let patch = json!({ "metadata": { "annotations": { names::ACCESS_REFRESHED_AT: ctx.now() } } });
+    let patch = json!({ "metadata": { "annotations": annotations::ACCESS_REFRESHED_AT.patch(json!(ctx.now()).as_str()) } });
     let write = async {
         ctx.executor.ensure_leader()?;
         ctx.executor

@@ -14,7 +14,7 @@ use super::metadata::{
     annotation_problems, is_label_key, is_label_value, label_problems, selector_problems,
 };
 use super::quantity::nanos;
-use crate::names;
+use crate::annotations;
 
 /// User and group of pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -104,7 +104,7 @@ impl PodFields<'_> {
             .filter(|variable| !is_variable(&variable.name));
         let mut problems = label_problems("podLabels", self.labels);
         // Each new pod would request a restart. Our other annotations are overwritten or harmless.
-        let restarts = |key: &str| key == names::RESTART;
+        let restarts = |key: &str| key == annotations::RESTART.key;
         let annotations = annotation_problems("podAnnotations", self.annotations, restarts);
         problems.extend(annotations);
         problems.extend(selector_problems("nodeSelector", self.node_selector));

@@ -40,14 +40,18 @@ impl RivvenClusterSpec {
         broker.uses_tls_proxy() && !broker.auth && proxy_knows_protocol(self.release())
     }
 
-    /// Mutual TLS without rules needs no logins: every certificate may do everything.
     pub(crate) fn proxy_checks_logins(&self, broker: Capabilities) -> bool {
+        self.needs_logins() && self.proxy_can_inspect(broker)
+    }
+
+    /// Mutual TLS without rules needs no logins: every certificate may do everything.
+    pub(crate) fn needs_logins(&self) -> bool {
         let needs_logins = match self.auth.mechanism {
             Some(AuthMechanism::Scram) => true,
             Some(AuthMechanism::Mtls) => self.auth.rbac.enabled,
             Some(AuthMechanism::Token) | None => false,
         };
-        self.auth.enabled && needs_logins && self.proxy_can_inspect(broker)
+        self.auth.enabled && needs_logins
     }
 
     /// Returns what is wrong with `auth` for this broker. `has_open_clients`: the broker already runs,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use rivven_fsm::change::{Network, common_clients};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{ExternalAccessSpec, IngressSpec, RivvenClusterSpec};
-use crate::names::EVERY_NAMESPACE;
+use crate::annotations::{self, Annotation, Json};
 
 /// The network access that a spec gives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,16 +36,26 @@ impl Reach {
     /// Returns the part of this access that the `earlier` one gives too. An external address that both
     /// have stays as it was, because any of its annotations may widen it.
     pub(crate) fn within(self, earlier: Self) -> Self {
-        let clients = match (self.clients, earlier.clients) {
-            (Some(own), Some(other)) if other.contains(EVERY_NAMESPACE) => Some(own),
-            (Some(own), Some(other)) if own.contains(EVERY_NAMESPACE) => Some(other),
-            (Some(own), Some(other)) => Some(&own & &other),
-            (own, other) => own.or(other),
-        };
         Self {
-            clients,
+            clients: common_clients(self.clients, earlier.clients),
             external: self.external.and(earlier.external),
             ingress: self.ingress.and(earlier.ingress),
+        }
+    }
+
+    pub(crate) fn network(self) -> Network {
+        let mut network = Network::default();
+        network.clients = self.clients;
+        network.has_external_access = self.external.is_some();
+        network.has_ingress = self.ingress.is_some();
+        network
+    }
+
+    pub(crate) fn limited_to(self, network: Network) -> Self {
+        Self {
+            clients: network.clients,
+            external: self.external.filter(|_| network.has_external_access),
+            ingress: self.ingress.filter(|_| network.has_ingress),
         }
     }
 
@@ -109,3 +120,5 @@ impl RivvenClusterSpec {
             .collect()
     }
 }
+
+pub(crate) const HELD: Annotation<Json<Reach>> = annotations::HELD_ACCESS.holding();

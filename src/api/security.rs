@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{defaults, is_false};
+use crate::annotations::{self, Annotation, Json};
 
 /// TLS for clients and between brokers. For a released broker (0.0.22), a proxy in its pod
 /// terminates TLS.
@@ -168,4 +169,8 @@ pub struct RbacSpec {
         "type": "array", "maxItems": 100, "items": { "type": "string", "minLength": 1, "maxLength": 255 }
     }))]
     pub names: BTreeMap<String, Vec<String>>,
+}
+
+impl TlsSpec {
+    pub(crate) const OF_PROXY: Annotation<Json<Self>> = annotations::TLS_PROXY.holding();
 }

@@ -7,13 +7,13 @@ use rivven_fsm::schedule;
 use serde_json::{Value, json};
 
 use super::render::{self, Input};
+use crate::annotations::{self, Annotations};
 use crate::api::backup::Retention;
 use crate::api::{RivvenBackup, RivvenBackupSpec, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata;
-use crate::names;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
 use crate::shared::archive_job::{require_follower_node, set_env};
@@ -110,7 +110,7 @@ pub(super) fn object(
 ) -> Option<Value> {
     let (spec, take_over) = (
         input.spec,
-        backup.annotations().get(names::TAKE_OVER_ARCHIVE),
+        backup.annotations().load(annotations::TAKE_OVER_ARCHIVE),
     );
     let pod = &mut match object {
         Object::CronJob if spec.schedule.is_none() => return None,
@@ -139,7 +139,7 @@ pub(super) fn object(
             let mut job = render::job_with(pod, input);
             if let Some(owner) = take_over {
                 // A first backup that was refused starts again.
-                let source = &mut job["metadata"]["annotations"][names::SOURCE];
+                let source = &mut job["metadata"]["annotations"][annotations::SOURCE.key];
                 *source = json!(metadata::hash(&[
                     source.to_string().as_bytes(),
                     owner.as_bytes()
@@ -157,7 +157,7 @@ pub(super) fn object(
         Object::Follower => {
             if let Some(version) = &store.secret_version {
                 // A pod reads its variables only when it starts, so new keys need a new pod.
-                pod.annotate(names::STORE_SECRET, version);
+                pod.annotate(annotations::STORE_SECRET, version);
             }
             render::follower_with(pod, input)
         }

@@ -5,7 +5,6 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
 use rivven_fsm::backup::{Object, Step, Success};
-use serde_json::json;
 
 use super::observe::BackupView;
 use crate::api::RivvenBackup;
@@ -67,7 +66,7 @@ pub(crate) async fn record_success(
         .unwrap_or_else(|| LastBackup::new(backup, success.clone()));
     last.success = success.clone();
     executor
-        .annotate(backup, names::LAST_BACKUP, &json!(last).to_string())
+        .annotate(backup, LastBackup::ANNOTATION, &last)
         .await?;
     Ok(format!("recorded the backup of {}", success.until))
 }

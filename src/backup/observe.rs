@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{desired, render};
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -141,7 +142,7 @@ pub(crate) async fn observe_backup(
 
     // The first backup to an archive runs immediately, so that the user sees whether it works.
     let is_retried =
-        any_success.is_some() || backup.annotations().contains_key(names::TAKE_OVER_ARCHIVE);
+        any_success.is_some() || backup.annotations().has(annotations::TAKE_OVER_ARCHIVE);
     let is_first = last.is_none() && (cron_job.is_none() || is_retried);
     let first_done = last.is_some() || cron_job.is_some() || job.as_deref().is_some_and(has_ended);
     let input = render::Input {
@@ -269,7 +270,7 @@ fn runs_since(
     for pod in pods_of_jobs(caches, namespace, &jobs) {
         if pod
             .annotations()
-            .get(names::ARCHIVE)
+            .load(annotations::ARCHIVE)
             .is_some_and(|of| *of != archive)
         {
             continue;
@@ -338,8 +339,7 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
 }
 
 fn recorded_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
-    let noted = cron_job.annotations().get(names::SINCE)?;
-    Some(DateTime::parse_from_rfc3339(noted).ok()?.to_utc())
+    cron_job.annotations().load(annotations::SINCE)
 }
 
 /// Returns the time at which the CronJob got its schedule. No earlier run counts as overdue.

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenBackupSpec;
 use crate::api::backup::Continuous;
 use crate::k8s::metadata::{self, Owner};
@@ -54,8 +55,10 @@ pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Value {
         suspend: false,
         ..input.spec.clone()
     };
-    metadata["annotations"][names::SOURCE] =
-        json!(metadata::hash(&[json!(hashed).to_string().as_bytes()]));
+    metadata["annotations"].store(
+        annotations::SOURCE,
+        &metadata::hash(&[json!(hashed).to_string().as_bytes()]),
+    );
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
 }
 
@@ -66,7 +69,8 @@ pub fn cron_job(input: &Input<'_>) -> Value {
 
 pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> Value {
     let mut metadata = input.metadata();
-    metadata["annotations"][names::SINCE] = json!(input.since);
+    // The public input has it as text.
+    metadata["annotations"][annotations::SINCE.key] = json!(input.since);
     json!({
         "apiVersion": "batch/v1",
         "kind": "CronJob",
@@ -127,7 +131,7 @@ pub(super) fn job_pod(input: &Input<'_>) -> Template {
     let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
     let mut pod = run(input, "create", options).pod(metadata);
     pod.annotate(
-        names::ARCHIVE,
+        annotations::ARCHIVE,
         &archive_job::archive_id(&input.spec.destination),
     );
     pod

@@ -4,10 +4,10 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::{Decision, backup};
 
+use crate::annotations::{self, Annotations};
 use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
-use crate::names;
 use crate::shared::last_backup::CLOCK_SKEW;
 
 /// Builds the status of a backup. `next` is the start time of the next run.
@@ -30,8 +30,7 @@ pub fn build(
         recoverable_until: last.map(|last| kubernetes_time(last.until)),
         last_rehearsal: object
             .annotations()
-            .get(names::LAST_REHEARSAL)
-            .and_then(|at| at.parse().ok())
+            .load(annotations::LAST_REHEARSAL)
             .filter(|at| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(at))
             .map(kubernetes_time),
         next: next.map(kubernetes_time),

@@ -7,7 +7,7 @@ use rivven_fsm::cluster::Capabilities;
 use semver::Version;
 
 /// The `RivvenCluster` annotation that overrides capabilities, e.g. `clustering=true,tls=false`.
-pub const ANNOTATION: &str = "rivven.io/capabilities";
+pub const ANNOTATION: &str = crate::annotations::CAPABILITIES.key;
 
 /// Released brokers: standalone only, no TLS, no users.
 const STANDALONE: Capabilities = Capabilities {

@@ -4,11 +4,11 @@
 //! annotation, which stays, has the hash of each one that was recorded.
 
 use kube::ResourceExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::RivvenCluster;
 use crate::k8s::metadata;
-use crate::names;
 
 /// Users can write the annotation, and a condition's message has at most 32 KiB.
 const MAX_BYTES: usize = 24 << 10;
@@ -16,17 +16,17 @@ const MAX_BYTES: usize = 24 << 10;
 const MAX_PROXY_BYTES: usize = 8 << 10;
 const MAX_SEEN: usize = 256;
 
-fn lines<'a>(cluster: &'a RivvenCluster, annotation: &str) -> impl Iterator<Item = &'a str> {
+fn lines(cluster: &RivvenCluster, annotation: Annotation<Text>) -> impl Iterator<Item = &str> {
     let text = cluster
         .annotations()
-        .get(annotation)
+        .load(annotation)
         .map_or("", String::as_str);
     text[..text.floor_char_boundary(MAX_BYTES)].lines()
 }
 
 /// Returns the unacknowledged losses, the newest first.
 pub(crate) fn recorded(cluster: &RivvenCluster) -> Vec<String> {
-    lines(cluster, names::RECORDS_LOST)
+    lines(cluster, annotations::RECORDS_LOST)
         .map(str::to_owned)
         .collect()
 }
@@ -53,8 +53,12 @@ fn hash(cluster: &RivvenCluster, loss: &str) -> String {
 /// Returns those of the proxy's losses that were never recorded. Those without room wait for the next
 /// acknowledgement.
 pub(crate) fn unseen(cluster: &RivvenCluster, mut losses: Vec<String>) -> Vec<String> {
-    let mut bytes: usize = lines(cluster, names::RECORDS_LOST).map(str::len).sum();
-    losses.retain(|it| lines(cluster, names::LOSSES_SEEN).all(|seen| seen != hash(cluster, it)));
+    let mut bytes: usize = lines(cluster, annotations::RECORDS_LOST)
+        .map(str::len)
+        .sum();
+    losses.retain(|it| {
+        lines(cluster, annotations::LOSSES_SEEN).all(|seen| seen != hash(cluster, it))
+    });
     losses.retain(|it| {
         bytes += it.len();
         bytes <= MAX_PROXY_BYTES
@@ -63,9 +67,11 @@ pub(crate) fn unseen(cluster: &RivvenCluster, mut losses: Vec<String>) -> Vec<St
 }
 
 /// Returns the annotations that record these losses of the proxy.
-pub(crate) fn annotations(cluster: &RivvenCluster, losses: &[String]) -> Value {
-    let earlier = lines(cluster, names::LOSSES_SEEN).map(str::to_owned);
+pub(crate) fn patch(cluster: &RivvenCluster, losses: &[String]) -> Value {
+    let earlier = lines(cluster, annotations::LOSSES_SEEN).map(str::to_owned);
     let seen = losses.iter().map(|it| hash(cluster, it)).chain(earlier);
     let seen: Vec<_> = seen.take(MAX_SEEN).collect();
-    json!({ names::RECORDS_LOST: with(cluster, losses), names::LOSSES_SEEN: seen.join("\n") })
+    let mut patch = annotations::RECORDS_LOST.patch(Some(&with(cluster, losses)));
+    patch.store(annotations::LOSSES_SEEN, &seen.join("\n"));
+    patch
 }

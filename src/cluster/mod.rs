@@ -1,13 +1,18 @@
 //! Reconciles a `RivvenCluster`.
 
 pub(crate) mod canary;
+mod checks;
 pub(crate) mod execute;
+mod history;
 mod losses;
 pub(crate) mod moves;
 pub mod observe;
 pub(crate) mod rejections;
 pub mod render;
+pub(crate) mod resolve;
+mod revision;
 pub(crate) mod status;
+pub(crate) mod view;
 
 use std::time::Duration;
 
@@ -23,7 +28,7 @@ use self::execute::canary::record_canary;
 use self::execute::cluster_step;
 use self::observe::conditions::{self, not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
-use self::observe::{ClusterView, observe_cluster};
+use self::view::{ClusterView, observe_cluster};
 use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
@@ -98,7 +103,7 @@ impl Reconciler for RivvenCluster {
             findings.is_audited = mode == Some(Mode::Audit);
             findings.access_problems.clone_from(&access.problems);
         }
-        findings.single_broker_edit = observe::default_image::single_broker_edit(&self.spec);
+        findings.single_broker_edit = resolve::default_image::single_broker_edit(&self.spec);
         if !seen.admission.refusals().is_empty() {
             findings.not_allowed = not_allowed_in_force(caches, &observer.settings, self);
         }

@@ -27,8 +27,7 @@ pub mod observe {
         ClusterView as ClusterSight, ConnectView as ConnectSight, TopicView as TopicSight,
     };
     pub use crate::backup::observe::BackupView;
-    pub use crate::cluster::observe::ClusterView;
-    pub use crate::cluster::observe::history::Halt;
+    pub use crate::cluster::view::ClusterView;
     pub use crate::connect::observe::{ConnectView, WorkerSecret};
     pub use crate::k8s::caches::{Cache, Caches};
     pub use crate::k8s::error::ObserveError;
@@ -40,9 +39,10 @@ pub mod observe {
     pub use crate::restore::observe::RestoreView;
     pub use crate::shared::cluster_ref::serves;
     pub use crate::topic::observe::TopicView;
+    pub use rivven_fsm::change::Halt;
 
     pub mod acls {
-        pub use crate::cluster::observe::acls::{ACL_DEBOUNCE as GATHERED_FOR, is_accepted};
+        pub use crate::cluster::resolve::acls::{ACL_DEBOUNCE as GATHERED_FOR, is_accepted};
     }
 
     pub mod caches {

@@ -3,6 +3,7 @@
 pub(crate) mod execute;
 pub(crate) mod observe;
 pub mod render;
+mod resolve;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};

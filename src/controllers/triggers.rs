@@ -13,8 +13,9 @@ use rivven_fsm::Reason;
 use serde_json::json;
 use tokio::sync::broadcast;
 
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::cluster::observe::acls::{ACL_DEBOUNCE, is_accepted};
+use crate::cluster::resolve::acls::{ACL_DEBOUNCE, is_accepted};
 use crate::k8s::caches::Caches;
 use crate::k8s::changes::{BACKLOG, Changes, Name, Trigger, name_of};
 use crate::k8s::compare;
@@ -56,12 +57,12 @@ impl Triggers {
             status.map(|status| (status.phase, serves(status))),
             summary(cluster).allows_pruning(),
             rebuild::recorded(cluster).stage.suspends_backups(),
-            cluster.annotations().contains_key(names::RESTORED),
+            cluster.annotations().has(annotations::RESTORED),
             canary::has_reason(cluster, &[Reason::Stopped]),
             canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.spec.tls.enabled,
-            cluster.annotations().get(names::ADOPTABLE_TOPICS),
+            cluster.annotations().load(annotations::ADOPTABLE_TOPICS),
         );
         self.clusters
             .send_if_changed(name_of(meta), "cluster", &format!("{relevant:?}"));
@@ -79,7 +80,7 @@ impl Triggers {
         // A foreign ConfigMap has no data in the cache, and must take no memory here either.
         if let (Some(cluster), Some(data)) = (owner(&map.metadata, names::CLUSTER), &map.data) {
             let hash = compare::hash(&json!(data.get(names::ACLS_KEY)));
-            if let Some(auth) = map.annotations().get(names::LOGINS) {
+            if let Some(auth) = map.annotations().load(annotations::LOGINS) {
                 // The Secrets of users have a copy of the CA.
                 let hash = compare::hash(&json!([auth, data.get(names::AUTHORITIES_KEY)]));
                 self.clusters
@@ -91,7 +92,7 @@ impl Triggers {
 
     pub(super) fn on_topic(&self, topic: &RivvenTopic, is_deleted: bool) {
         let (name, acls) = (name_of(&topic.metadata), &topic.spec.acls);
-        let cluster_uid = topic.annotations().get(names::TOPIC_MARK);
+        let cluster_uid = topic.annotations().load(annotations::TOPIC_MARK);
         let fingerprint = cluster_uid
             .filter(|_| !acls.is_empty() && !is_deleted)
             .map(|uid| format!("{uid} {} {acls:?}", is_accepted(topic)));

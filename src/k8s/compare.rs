@@ -8,18 +8,19 @@ use std::borrow::Cow;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::annotations::{self, Annotations};
 use crate::api::quantity::nanos;
-use crate::names::{ACLS_KEY, REPLACED, ROLLOUT};
+use crate::names::ACLS_KEY;
 
 /// The annotation with the hash of the desired object at its last write.
-pub const DESIRED_HASH: &str = "rivven.io/desired-hash";
+pub const DESIRED_HASH: &str = annotations::DESIRED_HASH.key;
 
 /// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, the fields that
 /// others set on a StatefulSet that is being replaced, and the progress of the workers' rollout.
 const NON_SPEC: [(&str, &str); 3] = [
     ("/data", ACLS_KEY),
-    ("/metadata/annotations", REPLACED),
-    ("/metadata/annotations", ROLLOUT),
+    ("/metadata/annotations", annotations::REPLACED.key),
+    ("/metadata/annotations", annotations::ROLLOUT.key),
 ];
 
 /// Returns the object without the fields in [`MANAGED_SEPARATELY`] and [`NON_SPEC`].
@@ -64,10 +65,7 @@ pub fn is_current(desired: &Value, live: &Value) -> bool {
 }
 
 fn hash_matches(desired: &Value, live: &Value) -> bool {
-    let recorded = live
-        .pointer("/metadata/annotations")
-        .and_then(|annotations| annotations.get(DESIRED_HASH));
-    recorded.and_then(Value::as_str) == Some(hash(desired).as_str())
+    live["metadata"]["annotations"].load(annotations::DESIRED_HASH) == Some(&hash(desired))
 }
 
 /// Returns whether the live object was last written from `desired`, and still has its metadata.

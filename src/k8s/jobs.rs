@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::caches::Caches;
 use super::ownership::{is_controlled, ownership, uid_of};
 use super::pod;
+use crate::annotations::{self, Annotations};
 use crate::broker::Brokers;
 use crate::names;
 
@@ -103,7 +104,11 @@ pub(crate) fn compare_job(
     let Some(live) = live else {
         return desired.map(|_| Presence::Missing);
     };
-    let source = |job: &Value| job["metadata"]["annotations"][names::SOURCE].clone();
+    let source = |job: &Value| {
+        job["metadata"]["annotations"]
+            .load(annotations::SOURCE)
+            .cloned()
+    };
     Some(match ownership(live, uid) {
         Presence::Current if desired.is_none_or(|desired| source(desired) != source(live)) => {
             Presence::Surplus { uid: uid_of(live) }

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::compare::{DESIRED_HASH, MANAGED_SEPARATELY, contains, hash};
+use crate::annotations::{self, Annotations};
 use crate::names;
 
 /// Fields that the operator owns even when it does not set them, by kind: they were removed from
@@ -43,12 +44,12 @@ const KUBECTL: &str = "kubectl.kubernetes.io/";
 pub fn with_hashes(desired: &Value) -> Value {
     let mut object = desired.clone();
     let annotations = &mut object["metadata"]["annotations"];
-    annotations[DESIRED_HASH] = json!(hash(desired));
+    annotations.store(annotations::DESIRED_HASH, &hash(desired));
     if let Some(template) = desired.pointer("/spec/template") {
-        annotations[names::TEMPLATE] = json!(hash(template));
+        annotations.store(annotations::TEMPLATE, &hash(template));
         let entries = entries(template);
         if !entries.is_empty() {
-            annotations[names::POD_METADATA] = json!(entries);
+            annotations.store(annotations::POD_METADATA, &entries);
         }
     }
     object
@@ -72,8 +73,8 @@ pub fn merged(desired: &Value, live: &Value) -> Value {
     let metadata = &live["metadata"];
     let before = &metadata["annotations"];
     for (field, annotation) in [
-        ("labels", names::LABELS),
-        ("annotations", names::ANNOTATIONS),
+        ("labels", annotations::LABELS.key),
+        ("annotations", annotations::ANNOTATIONS.key),
     ] {
         let owned = before[annotation].as_str().unwrap_or_default();
         object["metadata"][field] =
@@ -111,9 +112,9 @@ pub fn carry_over(live: &Value) -> Value {
     if let Some(annotations) = annotations.as_object_mut() {
         let rewritten = [
             DESIRED_HASH,
-            names::ACCEPTED_SPEC,
-            names::PROVEN_SPEC,
-            names::HALTED,
+            annotations::ACCEPTED_SPEC.key,
+            annotations::PROVEN_SPEC.key,
+            annotations::HALTED.key,
         ];
         annotations.retain(|key, _| !rewritten.contains(&key.as_str()));
     }
@@ -171,7 +172,7 @@ fn owners(ours: &Value, live: &Value) -> Vec<Value> {
 
 fn merge_spec(object: &mut Value, live: &Value) {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
-    let had_ranges = live["metadata"]["annotations"][names::SOURCE_RANGES].is_string();
+    let had_ranges = live["metadata"]["annotations"].has(annotations::SOURCE_RANGES);
     let Some(live) = live["spec"].as_object() else {
         return;
     };
@@ -195,12 +196,15 @@ fn merge_spec(object: &mut Value, live: &Value) {
 }
 
 fn template(ours: &Value, live: &Value, before: &Value) -> Value {
-    if before[names::TEMPLATE] == hash(ours) && contains(ours, live) {
+    let written = before.load(annotations::TEMPLATE);
+    if written == Some(&hash(ours)) && contains(ours, live) {
         return live.clone();
     }
-    let owned = before[names::TEMPLATE]
-        .as_str()
-        .map(|_| before[names::POD_METADATA].as_str().unwrap_or_default());
+    let owned = written.map(|_| {
+        before
+            .load(annotations::POD_METADATA)
+            .map_or("", String::as_str)
+    });
     let mut template = ours.clone();
     for field in ["labels", "annotations"] {
         template["metadata"][field] =
@@ -214,15 +218,16 @@ fn template(ours: &Value, live: &Value, before: &Value) -> Value {
 pub(crate) fn has_template(desired: &Value, live: &Value) -> bool {
     let (ours, recorded) = (
         &desired["spec"]["template"],
-        &live["metadata"]["annotations"][names::TEMPLATE],
+        live["metadata"]["annotations"].load(annotations::TEMPLATE),
     );
-    (recorded.is_null() || *recorded == hash(ours)) && contains(ours, &live["spec"]["template"])
+    recorded.is_none_or(|it| *it == hash(ours)) && contains(ours, &live["spec"]["template"])
 }
 
 /// Returns whether the live pod template was written from the desired one. Where they differ, an
 /// admission policy has changed it.
 pub(crate) fn is_template_written(desired: &Value, live: &Value) -> bool {
-    live["metadata"]["annotations"][names::TEMPLATE] == hash(&desired["spec"]["template"])
+    live["metadata"]["annotations"].load(annotations::TEMPLATE)
+        == Some(&hash(&desired["spec"]["template"]))
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::annotations;
 use crate::api::InheritedMetadata;
-use crate::names;
 
 /// The custom resource that owns an object.
 pub(crate) struct Owner<'a> {
@@ -44,12 +44,16 @@ pub(crate) fn of(owner: &Owner<'_>, name: &str, labels: &BTreeMap<String, String
 
 /// Adds labels of the spec.
 pub(crate) fn label(metadata: &mut Value, labels: &BTreeMap<String, String>) {
-    add(metadata, ("labels", names::LABELS), labels);
+    add(metadata, ("labels", annotations::LABELS.key), labels);
 }
 
 /// Adds annotations of the spec.
 pub(crate) fn annotate(metadata: &mut Value, annotations: &BTreeMap<String, String>) {
-    add(metadata, ("annotations", names::ANNOTATIONS), annotations);
+    add(
+        metadata,
+        ("annotations", annotations::ANNOTATIONS.key),
+        annotations,
+    );
 }
 
 /// Adds entries of the spec and records their keys, so that they can later be removed without

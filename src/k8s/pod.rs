@@ -13,6 +13,7 @@ use kube::ResourceExt;
 use rivven_fsm::cluster as fsm;
 
 use super::redact::{last_error, last_error_of_job};
+use crate::annotations::{self, Annotations};
 use crate::api::quantity::bytes;
 use crate::broker::BrokerAddress;
 use crate::names;
@@ -69,10 +70,7 @@ pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
             .flatten()
             .all(|owner| owner.controller != Some(true)),
         held: None,
-        restart_asked: pod
-            .annotations()
-            .get(names::RESTART)
-            .is_some_and(|value| value == "true"),
+        restart_asked: pod.annotations().load(annotations::RESTART),
         terminating: pod.metadata.deletion_timestamp.is_some(),
         gone_by: pod.metadata.deletion_timestamp.as_ref().map(time),
         unschedulable: condition(pod, "PodScheduled")
@@ -253,21 +251,15 @@ pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
         bound: claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound"),
         deleting: claim.metadata.deletion_timestamp.is_some(),
         application: claim.labels().get(APPLICATION).cloned(),
-        asked: claim
-            .annotations()
-            .get(names::ASKED)
-            .and_then(|bytes| bytes.parse().ok()),
-        asked_at: instant(claim, names::ASKED_AT),
+        asked: claim.annotations().load(annotations::ASKED),
+        asked_at: claim.annotations().load(annotations::ASKED_AT),
         resize: resize(claim),
         refused: None,
         requested: requested(claim).unwrap_or(0),
         capacity: storage(capacity),
-        empty_since: instant(claim, names::EMPTY_SINCE),
+        empty_since: claim.annotations().load(annotations::EMPTY_SINCE),
         usage: fsm::Usage::NotRead,
-        grows_to: claim
-            .annotations()
-            .get(names::GROWS_TO)
-            .and_then(|bytes| bytes.parse().ok()),
+        grows_to: claim.annotations().load(annotations::GROWS_TO),
     }
 }
 
@@ -299,12 +291,6 @@ fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
 
 fn storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<u64> {
     bytes(&resources?.get("storage")?.0)
-}
-
-/// Parses the time in an annotation.
-fn instant(claim: &PersistentVolumeClaim, annotation: &str) -> Option<DateTime<Utc>> {
-    let parsed = DateTime::parse_from_rfc3339(claim.annotations().get(annotation)?);
-    parsed.ok().map(|parsed| parsed.to_utc())
 }
 
 /// Returns the state of a volume expansion. Conditions report errors and a pending file system

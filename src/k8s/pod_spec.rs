@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{container, metadata, volume};
+use crate::annotations::{Annotation, Annotations, Encoding};
 use crate::api::SecurityContextSpec;
 use crate::names;
 
@@ -71,9 +72,11 @@ impl Template {
         labels.insert(key.to_owned(), value.to_owned());
     }
 
-    pub(crate) fn annotate(&mut self, key: &str, value: &str) {
-        let annotations = self.metadata.annotations.get_or_insert_default();
-        annotations.insert(key.to_owned(), value.to_owned());
+    pub(crate) fn annotate<E: Encoding>(&mut self, annotation: Annotation<E>, value: &E::Stored) {
+        self.metadata
+            .annotations
+            .get_or_insert_default()
+            .store(annotation, value);
     }
 
     /// Adds a variable to the first container.

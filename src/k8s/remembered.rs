@@ -1,4 +1,4 @@
-//! Persists state in the annotations [`REMEMBERED`], with a copy in `status.remembered`.
+//! Persists state in annotations, of which some have a copy in `status.remembered`.
 //!
 //! Either can be lost. The status may be cleared. `kubectl replace`, Argo CD's `Replace=true` and
 //! `helm --force` remove the finalizer and every annotation that the manifest lacks. So if the
@@ -9,28 +9,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::names::{
-    CANARY, FINALIZER, LAST_REHEARSAL, LOSSES_SEEN, REBUILD_STATE, RECORDS_LOST, REMEMBERED,
-    RESTORED, UNDELIVERED,
-};
-
-/// New annotations go here, because the length of [`REMEMBERED`] is part of its public type.
-fn keys() -> impl Iterator<Item = &'static str> {
-    REMEMBERED.into_iter().chain([
-        CANARY,
-        LAST_REHEARSAL,
-        LOSSES_SEEN,
-        REBUILD_STATE,
-        RECORDS_LOST,
-        RESTORED,
-        UNDELIVERED,
-    ])
-}
+use crate::annotations::copied;
+use crate::names::FINALIZER;
 
 /// Returns the annotations that are copied to the status.
 pub fn of(annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
-    keys().filter_map(entry).collect()
+    copied().filter_map(entry).collect()
 }
 
 /// Restores, in memory, the annotations that a replace has removed.
@@ -51,7 +36,7 @@ pub(crate) fn restore(object: &mut Value) {
     if let Some(annotations) = annotations.as_object_mut() {
         for (key, value) in copy
             .into_iter()
-            .filter(|(key, _)| keys().any(|remembered| remembered == key))
+            .filter(|(key, _)| copied().any(|remembered| remembered == key))
         {
             annotations.entry(key).or_insert(value);
         }

@@ -5,7 +5,6 @@ use kube::ResourceExt;
 use kube::api::PropagationPolicy;
 use rivven_fsm::backup::Missed;
 use rivven_fsm::restore::{Outcome, Step};
-use serde_json::json;
 
 use super::observe::{LastRestore, RestoreView};
 use crate::api::RivvenRestore;
@@ -53,7 +52,7 @@ pub(super) async fn record_outcome(
         missed,
     };
     executor
-        .annotate(restore, names::LAST_RESTORE, &json!(last).to_string())
+        .annotate(restore, LastRestore::ANNOTATION, &last)
         .await?;
     Ok(format!(
         "recorded that the restore wrote {}",

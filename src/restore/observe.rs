@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::render;
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenRestore;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -48,13 +49,17 @@ struct RunResult {
     missed: Option<Missed>,
 }
 
-/// The content of the annotation [`names::LAST_RESTORE`].
+/// The content of the annotation `rivven.io/last-restore`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LastRestore {
     #[serde(flatten)]
     pub(super) outcome: Outcome,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missed: Option<Missed>,
+}
+
+impl LastRestore {
+    pub(super) const ANNOTATION: Annotation<Json<Self>> = annotations::LAST_RESTORE.holding();
 }
 
 /// Returns the view of a restore, and the records that its last outcome lacks.
@@ -64,10 +69,7 @@ pub(crate) async fn observe_restore(
     now: DateTime<Utc>,
 ) -> Result<(RestoreView, Option<Missed>), ObserveError> {
     let ([namespace, name, uid], spec) = (identity(&restore.metadata), &restore.spec);
-    let noted = restore
-        .annotations()
-        .get(names::LAST_RESTORE)
-        .and_then(|noted| serde_json::from_str::<LastRestore>(noted).ok());
+    let noted = restore.annotations().load(LastRestore::ANNOTATION);
     let (noted, missed) = noted.map(|last| (last.outcome, last.missed)).unzip();
     let mut observation = fsm::Observation {
         recorded: restore.phase(),

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenRestoreSpec;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec::{self, Template, push};
@@ -44,8 +45,10 @@ pub(super) fn job_with(
     let labels = names::publish_labels(name);
     let mut metadata = metadata::of(&owner, &names::publish(name), &labels);
     // Any spec change replaces the Job, because it may fix pods that were refused.
-    metadata["annotations"][names::SOURCE] =
-        json!(metadata::hash(&[json!(spec).to_string().as_bytes()]));
+    metadata["annotations"].store(
+        annotations::SOURCE,
+        &metadata::hash(&[json!(spec).to_string().as_bytes()]),
+    );
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
 }
 

@@ -9,7 +9,7 @@ use crate::api::RivvenConnect;
 use crate::broker::Brokers;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
-use crate::names;
+use crate::shared::sinks::LOSSES;
 
 /// Deletes the records of a topic before an offset in each partition.
 pub(crate) async fn delete_expired(
@@ -36,7 +36,7 @@ pub(super) async fn record_losses(
     let patch = json!({ "metadata": {
         "uid": connect.uid(),
         "resourceVersion": connect.resource_version(),
-        "annotations": { names::UNDELIVERED: json!(losses).to_string() },
+        "annotations": LOSSES.patch(Some(losses)),
     } });
     let namespace = connect.namespace().unwrap_or_default();
     executor

@@ -11,13 +11,12 @@ use rivven_fsm::retention::{
     Scope, Unread, Weighed, kept,
 };
 
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::broker::capabilities::ANNOTATION;
 use crate::broker::{self, BrokerAddress, Brokers, Token, as_reported, capabilities};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::memory::{Memory, RetentionResult};
-use crate::names;
 use crate::observer::Observer;
 use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
 use crate::shared::auth_secret::read_auth_secret;
@@ -52,7 +51,10 @@ pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission
     let (key, status) = (ObjectKey::of(cluster), cluster.status.as_ref());
     let versions = status.and_then(|status| status.version.as_deref());
     let versions = versions.unwrap_or_default().split(',');
-    let overrides = cluster.annotations().get(ANNOTATION).map(String::as_str);
+    let overrides = cluster
+        .annotations()
+        .load(annotations::CAPABILITIES)
+        .map(String::as_str);
     let features = as_reported(capabilities(""), "", versions, overrides);
     let (spec, progress) = (accepted_spec(caches, key), &caches.progress);
     let stale = progress.stale_in::<RivvenCluster>(key.namespace);
@@ -65,7 +67,7 @@ pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission
     seen.is_deleted = cluster.metadata.deletion_timestamp.is_some();
     seen.is_paused = cluster.spec.paused;
     seen.has_open_loss = summary(cluster).has_open_loss();
-    seen.awaits_confirmation = cluster.annotations().contains_key(names::RESTORED);
+    seen.awaits_confirmation = cluster.annotations().has(annotations::RESTORED);
     seen.permission()
 }
 

@@ -4,17 +4,21 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::retention::Scope;
 
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{DeleteExpired, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
 
+/// The annotation without what the operator has chosen for the pod.
+pub(crate) const ACCEPTED: Annotation<Json<RivvenClusterSpec>> =
+    annotations::ACCEPTED_SPEC.holding();
+
 /// Returns the accepted spec, which is recorded on the StatefulSet.
 pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
     let name = names::stateful_set(cluster.name);
     let set = caches.stateful_sets.get(cluster.namespace, &name)?;
-    let spec = serde_json::from_str(set.annotations().get(names::ACCEPTED_SPEC)?);
-    spec.ok().filter(is_within_limits)
+    set.annotations().load(ACCEPTED).filter(is_within_limits)
 }
 
 /// Brokers that replicate enforce retention themselves.

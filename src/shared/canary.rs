@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::brokers::{broker_address, broker_pod};
 use super::credentials::running_credentials;
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenCluster;
 use crate::broker::{CanaryTopic, Login};
 use crate::k8s::changes::name_of;
@@ -14,22 +15,22 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
-use crate::names;
 use crate::observer::Observer;
 use crate::reconcile::Context;
 
-/// The annotation [`names::CANARY`].
+/// The annotation `rivven.io/canary`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Annotation {
+pub(crate) struct Record {
     /// The uid of the cluster. An annotation that was copied with a manifest does not count.
     pub(crate) cluster: Option<String>,
     #[serde(flatten)]
     pub(crate) state: State,
 }
 
+pub(crate) const RECORD: Annotation<Json<Record>> = annotations::CANARY.holding();
+
 pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
-    let text = cluster.annotations().get(names::CANARY);
-    let annotation = text.and_then(|text| serde_json::from_str::<Annotation>(text).ok());
+    let annotation = cluster.annotations().load(RECORD);
     let own = annotation.filter(|annotation| annotation.cluster == cluster.metadata.uid);
     own.map(|annotation| annotation.state).unwrap_or_default()
 }

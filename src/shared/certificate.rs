@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use rivven_fsm::cluster::Prerequisite;
 
+use crate::annotations::{self, Annotations};
 use crate::api::TlsSpec;
 use crate::broker::{Certificate, ProxyStatus, Tls};
 use crate::k8s::caches::Caches;
@@ -234,7 +235,7 @@ pub(crate) async fn follow_proxy(
 
 /// Returns the settings of a pod's TLS proxy, if it has one.
 pub(crate) fn proxy_tls(pod: &Pod) -> Option<TlsSpec> {
-    serde_json::from_str(pod.annotations().get(names::TLS_PROXY)?).ok()
+    pod.annotations().load(TlsSpec::OF_PROXY)
 }
 
 /// Returns the TLS settings that clients need now. They differ from the `accepted` ones while a
@@ -244,7 +245,7 @@ pub(crate) fn served_tls(caches: &Caches, cluster: ObjectKey<'_>, accepted: &Tls
         .pods
         .get(cluster.namespace, &names::pod(cluster.name, 0))
     {
-        Some(pod) if !pod.annotations().contains_key(names::CERTIFICATE_HASH) => {
+        Some(pod) if !pod.annotations().has(annotations::CERTIFICATE_HASH) => {
             proxy_tls(&pod).unwrap_or_default()
         }
         _ => accepted.resolved(cluster.name),

@@ -8,6 +8,7 @@ use super::access::logins::password_key;
 use super::access::state::needs_login;
 use super::archive_job::{run_beside_follower, set_env};
 use super::certificate::served_tls;
+use crate::annotations;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::key::ObjectKey;
@@ -88,7 +89,7 @@ pub(crate) fn add_to_pod(
 pub(crate) fn replace_with_login(job: &mut Value, pod: &Template) {
     let mut volumes = pod.spec.volumes.iter().flatten();
     if volumes.any(|it| it.name == volume::LOGIN) {
-        let source = &mut job["metadata"]["annotations"][names::SOURCE];
+        let source = &mut job["metadata"]["annotations"][annotations::SOURCE.key];
         *source = json!(metadata::hash(&[source.to_string().as_bytes(), b"login"]));
     }
 }

@@ -5,8 +5,9 @@ use rivven_fsm::cluster::Summary;
 use rivven_fsm::{Reason, topic as fsm};
 
 use super::access::tenants::is_withheld;
+use crate::annotations::{self, Annotations};
 use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus};
-use crate::broker::capabilities::{ANNOTATION, capabilities_of};
+use crate::broker::capabilities::capabilities_of;
 use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::{Scope, describe_scope};
@@ -50,7 +51,10 @@ pub(crate) fn resolve_cluster(
         Some(status) if serves(status) => {
             // Use the reported versions, not the desired one. A waiting rollout may have two.
             let versions = status.version.as_deref().unwrap_or_default().split(',');
-            let declared = cluster.annotations().get(ANNOTATION).map(String::as_str);
+            let declared = cluster
+                .annotations()
+                .load(annotations::CAPABILITIES)
+                .map(String::as_str);
             let supports = as_reported(capabilities(""), "", versions, declared);
             fsm::Cluster::Ready {
                 uid: cluster.uid().unwrap_or_default(),
@@ -123,7 +127,10 @@ pub(crate) fn may_manage(
 
 /// Returns whether the brokers themselves check logins, so that the operator cannot generate one.
 pub(crate) fn has_own_users(cluster: &RivvenCluster) -> bool {
-    let (spec, declared) = (&cluster.spec, cluster.annotations().get(ANNOTATION));
+    let (spec, declared) = (
+        &cluster.spec,
+        cluster.annotations().load(annotations::CAPABILITIES),
+    );
     let broker = capabilities_of(spec.release(), spec.replicas, declared.map(String::as_str));
     spec.users().is_some() && broker.is_ok_and(|broker| broker.auth)
 }

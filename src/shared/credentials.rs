@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::access::state;
 use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret, served_tls};
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Login, Tls};
 use crate::k8s::compare;
@@ -116,15 +117,9 @@ pub(crate) async fn running_credentials(
             .annotations
             .as_ref()?;
         // Skip parsing without TLS and users, the usual case: thousands of topics may call this.
-        let secured = [names::CERTIFICATE_HASH, names::USERS]
-            .iter()
-            .any(|key| template.contains_key(*key));
-        serde_json::from_str::<RivvenClusterSpec>(
-            set.annotations()
-                .get(names::ACCEPTED_SPEC)
-                .filter(|_| secured)?,
-        )
-        .ok()
+        let secured =
+            template.has(annotations::CERTIFICATE_HASH) || template.has(annotations::USERS);
+        secured.then(|| set.annotations().load(super::accepted_spec::ACCEPTED))?
     };
     if let Some(spec) = spec() {
         return credentials_for(observer, cluster, &spec, previous).await;

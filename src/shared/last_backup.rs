@@ -9,6 +9,7 @@ use rivven_fsm::backup::{Missed, Success};
 use serde::{Deserialize, Serialize};
 
 use super::archive_job::archive_id;
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenBackup;
 use crate::k8s::caches::Caches;
 use crate::k8s::jobs::{Attempt, outcome};
@@ -22,7 +23,7 @@ pub(crate) const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
 /// The time format of a restore point's name.
 const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
-/// The content of the annotation [`names::LAST_BACKUP`].
+/// The content of the annotation `rivven.io/last-backup`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct LastBackup {
     #[serde(flatten)]
@@ -70,6 +71,8 @@ pub(crate) fn sanitized(mut missed: Missed) -> Missed {
 }
 
 impl LastBackup {
+    pub(crate) const ANNOTATION: Annotation<Json<Self>> = annotations::LAST_BACKUP.holding();
+
     pub(crate) fn new(backup: &RivvenBackup, success: Success) -> Self {
         Self {
             success,
@@ -92,8 +95,7 @@ impl LastBackup {
 
     /// Ignores an annotation that was copied with a manifest.
     pub(crate) fn of_any_archive(backup: &RivvenBackup, now: DateTime<Utc>) -> Option<Self> {
-        let text = backup.annotations().get(names::LAST_BACKUP)?;
-        let last = serde_json::from_str::<Self>(text).ok()?.checked(now)?;
+        let last = backup.annotations().load(Self::ANNOTATION)?.checked(now)?;
         let is_own = match &last.backup {
             Some(_) => last.backup == backup.metadata.uid,
             // A copy has no status, and is newer than its success.
@@ -150,7 +152,7 @@ impl LastBackup {
 
 /// Returns the restore points whose loss a user has confirmed.
 pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
-    let confirmed = backup.annotations().get(names::CONFIRM_LOSS);
+    let confirmed = backup.annotations().load(annotations::CONFIRM_LOSS);
     let points = confirmed
         .into_iter()
         .flat_map(|points| points.split(','))
@@ -160,7 +162,7 @@ pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
 
 /// Returns the id of the gap that a user has confirmed.
 pub(crate) fn confirmed_gap(backup: &RivvenBackup) -> Option<&str> {
-    let id = backup.annotations().get(names::CONFIRM_GAPS)?.trim();
+    let id = backup.annotations().load(annotations::CONFIRM_GAPS)?.trim();
     Missed::number(id).map(|_| id)
 }
 

@@ -5,13 +5,18 @@
 //! of the node and of the quota. It mounts no volume, and has no priority that could preempt others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Affinity, Container, EnvVar, PodSpec, ResourceRequirements};
 use kube::ResourceExt;
+use rivven_fsm::change::JobProgress;
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::cluster::image_check::ImageCheck;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::annotations::{self, Annotations};
 use crate::k8s::container::{amounts, request, total};
 use crate::k8s::dry_run;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
@@ -20,6 +25,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod;
 use crate::k8s::pod_spec::{Template, non_empty};
+use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
@@ -116,7 +122,7 @@ pub(crate) fn job_of(
     labels: &BTreeMap<String, String>,
 ) -> Value {
     let mut metadata = metadata::of(owner, name, labels);
-    metadata["annotations"][names::SOURCE] = json!(pod.hash());
+    metadata["annotations"].store(annotations::SOURCE, &pod.hash());
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
 }
 
@@ -189,28 +195,86 @@ pub(crate) fn changed_fields(before: &Value, after: &Value) -> Vec<String> {
     changed.cloned().collect()
 }
 
-/// Returns true if the owner of a cluster or connect wants its changes applied without a check.
-pub(crate) fn is_skipped(object: &impl ResourceExt) -> bool {
-    let annotation = object.annotations().get(names::SKIP_POD_CHECK);
-    annotation.is_some_and(|value| value == "true")
+/// Returns the fields without whose change `after` would render another pod.
+pub(crate) fn fields_that_change<S: Serialize + DeserializeOwned>(
+    before: &S,
+    after: &S,
+    render: impl Fn(&S) -> Template,
+) -> Vec<String> {
+    let pod = render(after);
+    let [before, after] = [before, after].map(|it| json!(it));
+    let mut fields = changed_fields(&before, &after);
+    fields.retain(|field| {
+        let mut reverted = after.as_object().cloned().unwrap_or_default();
+        reverted.remove(field);
+        reverted.extend(before.get(field).map(|it| (field.clone(), it.clone())));
+        serde_json::from_value(reverted.into()).is_ok_and(|spec| render(&spec) != pod)
+    });
+    fields
 }
 
-/// Returns how far the `desired` Job is, and the container that this is about. A Job that the
+/// Returns true if a Secret or ConfigMap that a pod needs is gone. A failed read does not count.
+pub(crate) async fn lacks_reference(
+    reader: &Reader,
+    namespace: &str,
+    env: &[EnvVar],
+    mut secrets: Vec<&String>,
+) -> bool {
+    for variable in env {
+        let Some(from) = &variable.value_from else {
+            continue;
+        };
+        secrets.extend(
+            from.secret_key_ref
+                .as_ref()
+                .filter(|it| it.optional != Some(true))
+                .map(|it| &it.name),
+        );
+        if let Some(map) = from
+            .config_map_key_ref
+            .as_ref()
+            .filter(|it| it.optional != Some(true))
+            && let Ok(None) = reader.json("ConfigMap", namespace, &map.name).await
+        {
+            return true;
+        }
+    }
+    for name in secrets {
+        if let Ok(None) = reader.secret_version(namespace, name, Duration::ZERO).await {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns true if the owner of a cluster or connect wants its changes applied without a check.
+pub(crate) fn is_skipped(object: &impl ResourceExt) -> bool {
+    object.annotations().load(annotations::SKIP_POD_CHECK)
+}
+
+/// Returns how far the `desired` Job is. A Job that the
 /// namespace refuses is no longer desired, because its creation would block every other step.
 pub(crate) async fn progress(
     observer: &Observer,
     owner: ObjectKey<'_>,
     desired: &mut Option<Value>,
     live: Option<&Value>,
-) -> Option<(ImageCheck, &'static str)> {
-    let job = desired.as_ref()?;
+) -> JobProgress {
+    let mut progress = JobProgress::default();
+    let Some(job) = desired.as_ref() else {
+        return progress;
+    };
     if live.is_none()
         && let Some(why) = dry_run::job_refusal(&observer.reader, owner.namespace, job).await
     {
         *desired = None;
-        return Some((ImageCheck::Blocked { why }, names::CONTAINER));
+        progress.state = Some(ImageCheck::Blocked { why });
+    } else {
+        let (state, container) = progress_of(observer, owner, job, live).await;
+        progress.state = Some(state);
+        progress.is_of_proxy = container != names::CONTAINER;
     }
-    Some(progress_of(observer, owner, job, live).await)
+    progress
 }
 
 async fn progress_of(

@@ -5,10 +5,10 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::Stage;
 use serde::{Deserialize, Serialize};
 
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenCluster;
-use crate::names;
 
-/// The annotation [`names::REBUILD_STATE`].
+/// The annotation `rivven.io/rebuild-state`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct State {
@@ -23,9 +23,10 @@ pub(crate) struct State {
     pub retained: Vec<String>,
 }
 
+pub(crate) const STATE: Annotation<Json<State>> = annotations::REBUILD_STATE.holding();
+
 pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
-    let text = cluster.annotations().get(names::REBUILD_STATE);
-    let state = text.and_then(|text| serde_json::from_str::<State>(text).ok());
+    let state = cluster.annotations().load(STATE);
     state
         .filter(|state| state.cluster == cluster.metadata.uid)
         .unwrap_or_else(|| State {

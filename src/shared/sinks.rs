@@ -8,11 +8,11 @@ use rivven_fsm::connect::Subscription;
 use rivven_fsm::retention::Losses;
 
 use super::cluster_ref::may_refer;
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenConnect;
 use crate::api::connectors::SinkConnector;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::names;
 
 /// The connects that have sinks on one cluster, ordered by namespace and name.
 pub(crate) struct Readers(Vec<Arc<DeserializeGuard<RivvenConnect>>>);
@@ -57,8 +57,11 @@ pub(crate) fn subscription(sink: &SinkConnector) -> Subscription<'_> {
     )
 }
 
+pub(crate) const LOSSES: Annotation<Json<Losses>> = annotations::UNDELIVERED.holding();
+
 /// Returns the losses that nobody has acknowledged, if there are any.
 pub(crate) fn losses(connect: &RivvenConnect) -> Option<Losses> {
-    let text = connect.annotations().get(names::UNDELIVERED)?;
-    Some(serde_json::from_str(text).unwrap_or_default())
+    let all = connect.annotations();
+    all.has(LOSSES)
+        .then(|| all.load(LOSSES).unwrap_or_default())
 }

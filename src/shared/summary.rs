@@ -6,10 +6,10 @@ use rivven_fsm::topic::Cluster;
 
 use super::cluster_ref::{resolve_cluster, status_summary};
 use super::{canary, rebuild};
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::api::backup::LocalClusterRef;
 use crate::k8s::caches::Caches;
-use crate::names;
 
 pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
     let mut summary = cluster
@@ -19,7 +19,7 @@ pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
         .unwrap_or_default();
     summary.lost_canary = canary::recorded(cluster).lost_at.is_some();
     summary.rebuild = rebuild::recorded(cluster).stage;
-    summary.lost_in_rebuild = cluster.annotations().contains_key(names::RECORDS_LOST);
+    summary.lost_in_rebuild = cluster.annotations().has(annotations::RECORDS_LOST);
     summary
 }
 

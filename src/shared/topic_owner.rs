@@ -5,10 +5,10 @@ use kube::ResourceExt;
 use rivven_fsm::topic as fsm;
 
 use super::cluster_ref::may_manage;
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
 use crate::k8s::pod;
-use crate::names;
 
 /// Returns whether an object manages its topic in this cluster: it created or adopted the topic,
 /// may still refer to the cluster, and has no older duplicate.
@@ -82,5 +82,5 @@ fn age(topic: &RivvenTopic) -> (Option<DateTime<Utc>>, Option<String>) {
 
 /// Returns whether an object created or adopted its topic in this cluster.
 pub(crate) fn is_claimed_on(topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
-    topic.annotations().get(names::TOPIC_MARK) == cluster.metadata.uid.as_ref()
+    topic.annotations().load(annotations::TOPIC_MARK) == cluster.metadata.uid.as_ref()
 }

@@ -4,10 +4,11 @@ use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use rivven_fsm::guard::count;
 use rivven_fsm::topic::{Heir, Step};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::observe::TopicView;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Brokers};
 use crate::k8s::remembered;
@@ -84,7 +85,7 @@ pub(crate) async fn topic_step(
                         .await
                 {
                     executor
-                        .annotate(topic, names::TOPIC_MADE_AT, &at.to_string())
+                        .annotate(topic, annotations::TOPIC_MADE_AT, &at)
                         .await?;
                 }
                 return Ok(format!(
@@ -144,13 +145,13 @@ async fn claim_topic(
         finalizers.push(names::FINALIZER.to_owned());
     }
     let mut annotations = json!(remembered::of(topic.annotations()));
-    annotations[names::TOPIC_MARK] = json!(cluster_uid);
+    annotations.store(annotations::TOPIC_MARK, cluster_uid);
     if topic
         .annotations()
-        .get(names::TOPIC_MARK)
+        .load(annotations::TOPIC_MARK)
         .is_none_or(|mark| mark != cluster_uid)
     {
-        annotations[names::TOPIC_MADE_AT] = Value::Null;
+        annotations.erase(annotations::TOPIC_MADE_AT);
     }
     // A merge patch replaces the whole list. The `resourceVersion` protects concurrent writes.
     let version = topic.resource_version();
@@ -163,11 +164,10 @@ async fn claim_topic(
 
 /// Copies the ownership annotations to the successor.
 async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Result<(), StepError> {
-    let mark = |key: &str| topic.annotations().get(key);
-    let annotations = json!({
-        names::TOPIC_MARK: mark(names::TOPIC_MARK),
-        names::TOPIC_MADE_AT: mark(names::TOPIC_MADE_AT),
-    });
+    let mut annotations = json!({});
+    for key in [annotations::TOPIC_MARK.key, annotations::TOPIC_MADE_AT.key] {
+        annotations.set_text(key, topic.annotations().text(key).cloned());
+    }
     let api = executor.api::<RivvenTopic>(&topic.namespace().unwrap_or_default());
     let patch = Patch::Merge(json!({ "metadata": { "uid": to.uid, "annotations": annotations } }));
     let params = PatchParams::default();
@@ -180,7 +180,7 @@ async fn release_claim(executor: &Executor, topic: &mut RivvenTopic) -> Result<(
     executor
         .write_metadata(
             topic,
-            json!({ "uid": uid, "annotations": { names::TOPIC_MARK: Value::Null } }),
+            json!({ "uid": uid, "annotations": annotations::TOPIC_MARK.patch(None) }),
         )
         .await
 }

@@ -2,12 +2,12 @@
 
 use kube::ResourceExt;
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::api::topic::{CompressionType, TopicConfig};
-use crate::broker::capabilities::{ANNOTATION, capabilities_of, proxy_knows_protocol};
+use crate::broker::capabilities::{capabilities_of, proxy_knows_protocol};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::names;
 use crate::shared::brokers::broker_pod;
 
 /// Leaves out defaults, because the API server writes them into every topic.
@@ -21,7 +21,10 @@ pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<&'static str
     else {
         return Vec::new();
     };
-    let overrides = cluster.annotations().get(ANNOTATION).map(String::as_str);
+    let overrides = cluster
+        .annotations()
+        .load(annotations::CAPABILITIES)
+        .map(String::as_str);
     if capabilities_of(version, cluster.spec.replicas, overrides)
         .is_ok_and(|it| it.durable_topic_config)
     {
@@ -30,7 +33,7 @@ pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<&'static str
     let has_limits = || {
         let pod = broker_pod(caches, ObjectKey::of(cluster), 0);
         proxy_knows_protocol(version)
-            && pod.is_some_and(|it| it.annotations().contains_key(names::MESSAGE_LIMITS))
+            && pod.is_some_and(|it| it.annotations().has(annotations::MESSAGE_LIMITS))
     };
     let (config, default) = (&topic.spec.config, TopicConfig::default());
     // The broker stores records as they arrive, which is what the first two ask for.

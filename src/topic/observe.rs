@@ -8,8 +8,9 @@ use rivven_fsm::access::TopicRules;
 use rivven_fsm::topic::{self as fsm, Acls};
 use rivven_fsm::{Cause, Reason};
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
-use crate::broker::{self, BrokerAddress, Token, TopicState, capabilities_of};
+use crate::broker::{BrokerAddress, Token, TopicState, capabilities_of};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
@@ -83,11 +84,8 @@ pub(crate) async fn observe_topic(
             delete_topic: topic.spec.delete_on_remove,
         }),
         finalizer: has_finalizer(topic),
-        mark: topic.annotations().get(names::TOPIC_MARK).cloned(),
-        adopt: topic
-            .annotations()
-            .get(names::ADOPT_TOPIC)
-            .is_some_and(|value| value == "true"),
+        mark: topic.annotations().load(annotations::TOPIC_MARK).cloned(),
+        adopt: topic.annotations().load(annotations::ADOPT_TOPIC),
         adoptable: cluster_ns == namespace
             || is_adoptable(
                 &observer.caches,
@@ -169,7 +167,7 @@ async fn describe_topic(
         return (fsm::Reported::Unknown { why }, None);
     }
     let (replicates, token) = (cluster.replicates, cluster.token.as_ref());
-    let mark = topic.annotations().get(names::TOPIC_MARK);
+    let mark = topic.annotations().load(annotations::TOPIC_MARK);
     // Without the ownership annotation, the operator never tried to create it for this object.
     let tried = mark.is_some();
     let state = match observer
@@ -188,10 +186,7 @@ async fn describe_topic(
             );
         }
     };
-    let created_at = topic
-        .annotations()
-        .get(names::TOPIC_MADE_AT)
-        .and_then(|at| at.parse().ok());
+    let created_at = topic.annotations().load(annotations::TOPIC_MADE_AT);
     let is_ours = mark.is_some_and(|mark| mark == cluster.uid);
     // A rebuilt volume has only the records that were chosen for it, whatever their age.
     let is_rebuilt = |since: &i64| {
@@ -256,7 +251,7 @@ fn is_adoptable(caches: &Caches, cluster_ns: &str, cluster: &str, topic: &str) -
             .as_ref()
             .ok()?
             .annotations()
-            .get(names::ADOPTABLE_TOPICS)
+            .load(annotations::ADOPTABLE_TOPICS)
     });
     named.is_none_or(|named| named.split(',').any(|name| name.trim() == topic))
 }
@@ -326,7 +321,7 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
                 .unwrap_or_default();
             let annotation = cluster
                 .annotations()
-                .get(broker::capabilities::ANNOTATION)
+                .load(annotations::CAPABILITIES)
                 .map(String::as_str);
             let caps = capabilities_of(version, cluster.spec.replicas, annotation);
             if caps

@@ -6,11 +6,11 @@ use serde_json::json;
 
 use super::observe::{CACHED_SECRET, UserView};
 use super::secret::{self, Password, Passwords, Previous};
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenUser;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::apply::random_hex;
 use crate::k8s::write::error::{StepError, StepResult};
-use crate::names;
 use crate::reconcile::Context;
 
 pub(super) async fn step(
@@ -25,7 +25,7 @@ pub(super) async fn step(
             .set_finalizer(user, step == Step::AddFinalizer)
             .await;
     }
-    let request = user.annotations().get(names::ROTATE).cloned();
+    let request = user.annotations().load(annotations::ROTATE).cloned();
     let new_password = || -> Result<_, StepError> {
         let text = view.followed.clone().map_or_else(random_hex, Ok)?;
         Ok(Password::new(&text, key.uid))

@@ -13,6 +13,7 @@ use rivven_fsm::user::{Observation, Rotation};
 use serde_json::Value;
 
 use super::secret::{self, Passwords};
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenUser};
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
@@ -165,7 +166,7 @@ async fn add_secret(
     let Some(passwords) = &live.passwords else {
         return Ok(());
     };
-    let request = user.annotations().get(names::ROTATE);
+    let request = user.annotations().load(annotations::ROTATE);
     let is_requested = match &view.followed {
         Some(text) => *text != passwords.next.as_ref().unwrap_or(&passwords.current).text,
         None if passwords.is_followed && user.spec.password_secret_ref.is_none() => true,

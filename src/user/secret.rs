@@ -56,7 +56,7 @@ pub(super) struct Passwords {
     pub current: Password,
     pub next: Option<Password>,
     pub previous: Option<Previous>,
-    /// The value of the annotation [`names::ROTATE`] at the last rotation.
+    /// The value of the annotation `rivven.io/rotate` at the last rotation.
     pub request: Option<String>,
     /// The newest password is from `passwordSecretRef`.
     pub is_followed: bool,

@@ -28,6 +28,7 @@ fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
             "docs/reference/conditions.md".to_owned(),
             reference::conditions(),
         ),
+        ("docs/dev/state.md".to_owned(), reference::state()),
         ("docs/reference/metrics.md".to_owned(), reference::metrics()),
         ("docs/reference/fields.md".to_owned(), fields::page()?),
     ];

@@ -140,3 +140,11 @@ pub fn with_links(text: &str) -> String {
     };
     text.split(' ').map(link).collect::<Vec<_>>().join(" ")
 }
+
+/// The annotations that the operator reads or writes.
+pub fn state() -> String {
+    format!(
+        "{NOTE}# Stored state\n\nThe annotations that the operator reads or writes, from `src/annotations/mod.rs`. Every later release must be able to read them.\n[Architecture](architecture.md#where-the-operator-remembers-what) explains where they belong.\n\n{}\n## The finalizer\n\nThe operator adds the finalizer `rivven.io/finalizer` to a RivvenCluster, RivvenTopic, RivvenUser or RivvenConnect before it\ncreates anything for it. Such an object can be deleted only while the operator runs.\n",
+        rivven_operator::annotations::reference()
+    )
+}

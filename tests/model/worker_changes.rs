@@ -68,6 +68,21 @@ async fn a_worker_keeps_running_if_its_new_pod_cannot_start() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_keeps_running_if_a_policy_refuses_an_inherited_label() {
+    let world = with_worker().await;
+    world.behave(|pod| {
+        let is_refused = pod["metadata"]["labels"]["team"] == "unknown";
+        is_refused.then(|| Behaviour::Forbidden("no such team".to_owned()))
+    });
+    let before = workers(&world);
+    let labels = json!({ "labels": { "team": "unknown" } });
+    change(&world, &json!({ "inheritedMetadata": labels }));
+    world.pass(40).await;
+    assert_phase(&status(&world), "Ready", "PodCheckFailed");
+    assert_eq!(workers(&world), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn worker_settings_that_have_started_once_are_never_rolled_back() {
     let world = with_worker().await;
     change(&world, &json!({ "image": "localhost/next" }));

@@ -10,6 +10,7 @@ use std::path::Path;
 type Layers = &'static [&'static [&'static str]];
 
 const OPERATOR: Layers = &[
+    &["annotations"],
     &["errors", "names"],
     &["broker"],
     &["api", "memory"],
@@ -78,6 +79,8 @@ fn paths(source: &str) -> Vec<String> {
     let code = source.split("mod tests {").next().unwrap();
     // A path in a visibility modifier is not an import.
     let code = code.replace("pub(in crate::broker)", "");
+    // Nor is this released path, which nothing in the crate uses.
+    let code = code.replace("pub use super::view::", "");
     let lines = code.lines().map(|line| line.split("//").next().unwrap());
     let (mut paths, mut prefixes, mut word) = (Vec::new(), vec![String::new()], String::new());
     for c in lines.flat_map(|line| line.chars().chain([' '])) {
@@ -201,6 +204,63 @@ fn folders_import_only_from_lower_layers() {
     assert_layers(&operator, &[], OPERATOR);
     assert_layers(&operator, &["broker".to_owned()], BROKER);
     assert_layers(&imports_in("crates/backup/src"), &[], BACKUP);
+}
+
+#[test]
+fn observing_only_reads_and_resolving_and_rendering_have_no_client() {
+    const CLIENTS: &[&str] = &[
+        "Observer", "Reader", "Brokers", "Executor", "Client", "Api", "dry_run", "async", "await",
+    ];
+    const CHOOSING: &[&str] = &[
+        "resolve", "checks", "choose", "Choice", "dry_run", "Executor",
+    ];
+    let mut sources = BTreeMap::new();
+    read_modules(Path::new("src"), &[], &mut sources);
+    let mut checked = 0;
+    for (module, source) in sources {
+        let forbidden = match &module.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            [_, "resolve" | "render", ..] => CLIENTS,
+            ["cluster", "observe", ..] => CHOOSING,
+            _ => continue,
+        };
+        let code = source.split("mod tests {").next().unwrap();
+        // Comments and texts may have any word.
+        let code = code
+            .lines()
+            .map(|line| line.split(['"', '/']).next().unwrap());
+        let mut words =
+            code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        assert_eq!(words.find(|it| forbidden.contains(it)), None, "{module:?}");
+        checked += 1;
+    }
+    assert!(checked > 40, "{checked}");
+}
+
+#[test]
+fn annotations_are_reached_only_through_their_declarations() {
+    let mut sources = BTreeMap::new();
+    read_modules(Path::new("src"), &[], &mut sources);
+    let table = sources.remove(&["annotations".to_owned()][..]).unwrap();
+    let declared = table.lines().filter(|it| it.contains(" = \"rivven.io/"));
+    let forbidden: Vec<_> = declared
+        .map(|it| {
+            (
+                format!("names::{}", it.trim().split(':').next().unwrap()),
+                format!("\"{}\"", it.split('"').nth(1).unwrap()),
+            )
+        })
+        .collect();
+    assert!(forbidden.len() > 50);
+    for (module, source) in sources {
+        let code = source.split("mod tests {").next().unwrap();
+        let paths = paths(code);
+        for (name, key) in &forbidden {
+            assert!(
+                !code.contains(key) && !paths.iter().any(|it| it.ends_with(name)),
+                "{module:?} has {key}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -221,7 +221,7 @@ fn an_upgrade_of_the_operator_restarts_no_broker() {
     assert!(
         changed.is_empty() && lines.len() == before.lines().count(),
         "this restarts every broker of every user who upgrades the operator: {changed:#?}\nrender what is there already as \
-         it was, and what is better as a new generation (src/cluster/render/generation.rs); then run this test with \
+         it was, and what is better as a new generation (fsm/src/change/generation.rs); then run this test with \
          UPDATE_GOLDEN=1, which may only add lines"
     );
     println!(

@@ -4,7 +4,7 @@ use rivven_fsm::cluster::{Leadership, Step, members};
 use rivven_fsm::guard::count;
 
 use crate::broker::{self, BrokerAddress, Brokers, Member, Token};
-use crate::cluster::observe::ClusterView;
+use crate::cluster::view::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::names;
 

@@ -5,14 +5,14 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::canary::{self, State};
 use serde_json::json;
 
+use crate::annotations;
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, CanaryTopic};
-use crate::cluster::observe::ClusterView;
+use crate::cluster::view::ClusterView;
 use crate::k8s::pod;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
-use crate::names;
-use crate::shared::canary::{Annotation, recorded};
+use crate::shared::canary::{RECORD, Record, recorded};
 
 pub(super) async fn create_canary(
     executor: &Executor,
@@ -56,12 +56,11 @@ pub(crate) async fn record_canary(
     state: &State,
 ) -> StepResult {
     executor.ensure_leader()?;
-    let annotation = json!(Annotation {
+    let record = Record {
         cluster: cluster.uid(),
-        state: state.clone()
-    })
-    .to_string();
-    let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": { names::CANARY: annotation } });
+        state: state.clone(),
+    };
+    let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": RECORD.patch(Some(&record)) });
     executor.write_metadata(cluster, metadata).await?;
-    Ok(format!("annotation {} updated", names::CANARY))
+    Ok(format!("annotation {} updated", annotations::CANARY))
 }

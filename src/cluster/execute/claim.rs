@@ -7,7 +7,8 @@ use rivven_fsm::cluster::{Restored, quantity};
 use serde_json::{Value, json};
 
 use super::races::ensure_size_not_requested;
-use crate::cluster::observe::ClusterView;
+use crate::annotations::{self, Annotations};
+use crate::cluster::view::ClusterView;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::APPLICATION;
 use crate::k8s::write::error::StepResult;
@@ -34,7 +35,8 @@ impl Claim<'_> {
             )
         };
         let done = format!("volume claim {} holds {what}", self.name);
-        self.annotate(names::RESTORING, None, done).await
+        self.annotate(annotations::RESTORING.patch(None), done)
+            .await
     }
 
     pub(super) async fn adopt(&self) -> StepResult {
@@ -49,10 +51,10 @@ impl Claim<'_> {
     pub(super) async fn expand(&self, view: &ClusterView, bytes: u64) -> StepResult {
         let (name, now) = (self.name, view.observation.seen_at);
         ensure_size_not_requested(self.executor, self.cluster.namespace, view, name, bytes).await?;
-        let at = now.to_rfc3339_opts(SecondsFormat::Secs, true);
         let mut patch = self.size_patch(bytes);
-        patch["metadata"]["annotations"] =
-            json!({ names::ASKED: bytes.to_string(), names::ASKED_AT: at });
+        let asked = &mut patch["metadata"]["annotations"];
+        asked.store(annotations::ASKED, &bytes);
+        asked.store(annotations::ASKED_AT, &(now, SecondsFormat::Secs));
         let done = format!("{} requested for volume claim {name}", quantity(bytes));
         self.patch(patch, done).await
     }
@@ -66,17 +68,19 @@ impl Claim<'_> {
     }
 
     pub(super) async fn record_growth(&self, bytes: Option<u64>) -> StepResult {
-        let (name, value) = (self.name, bytes.map(|bytes| bytes.to_string()));
+        let name = self.name;
         let size = bytes.map_or_else(|| "the size in the spec".to_owned(), quantity);
         let done = format!("recorded on volume claim {name} that volumes have {size}");
-        self.annotate(names::GROWS_TO, value, done).await
+        self.annotate(annotations::GROWS_TO.patch(bytes.as_ref()), done)
+            .await
     }
 
     pub(super) async fn record_empty(&self, since: Option<DateTime<Utc>>) -> StepResult {
         let name = self.name;
-        let since = since.map(|since| since.to_rfc3339_opts(SecondsFormat::Millis, true));
+        let since = since.map(|since| (since, SecondsFormat::Millis));
         let done = format!("recorded on volume claim {name} whether its broker is empty");
-        self.annotate(names::EMPTY_SINCE, since, done).await
+        self.annotate(annotations::EMPTY_SINCE.patch(since.as_ref()), done)
+            .await
     }
 
     pub(super) async fn record_aborted(&self, has_aborted: bool) -> StepResult {
@@ -85,8 +89,11 @@ impl Claim<'_> {
             "recorded that volume claim {} {has} aborted records",
             self.name
         );
-        let value = has_aborted.then(|| "true".to_owned());
-        self.annotate(names::ABORTED_RECORDS, value, done).await
+        self.annotate(
+            annotations::ABORTED_RECORDS.patch(has_aborted.then_some(&true)),
+            done,
+        )
+        .await
     }
 
     pub(super) async fn keep(&self) -> StepResult {
@@ -109,8 +116,8 @@ impl Claim<'_> {
         json!({ "metadata": { "uid": self.uid }, "spec": { "resources": resources } })
     }
 
-    async fn annotate(&self, key: &str, value: Option<String>, done: String) -> StepResult {
-        let patch = json!({ "metadata": { "uid": self.uid, "annotations": { key: value } } });
+    async fn annotate(&self, annotations: Value, done: String) -> StepResult {
+        let patch = json!({ "metadata": { "uid": self.uid, "annotations": annotations } });
         self.patch(patch, done).await
     }
 

@@ -19,8 +19,9 @@ use self::canary::{create_canary, record_canary};
 use self::claim::Claim;
 use self::races::ensure_claims_not_deleted;
 use self::workload::Workload;
-use super::observe::ClusterView;
+use super::view::ClusterView;
 use super::{losses, moves, rejections};
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::key::ObjectKey;
@@ -85,8 +86,9 @@ async fn run_step(
         Step::AddFinalizer => {
             let mut cluster = cluster.clone();
             if view.closed {
-                let annotations = cluster.annotations_mut();
-                annotations.insert(names::CLIENTS.to_owned(), "named".to_owned());
+                cluster
+                    .annotations_mut()
+                    .store(annotations::CLIENTS, "named");
             }
             executor.set_finalizer(&cluster, true).await
         }
@@ -179,10 +181,10 @@ pub(crate) async fn added_step(
         }
         later::Step::RecordLosses { losses } => {
             // With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
-            let annotations = losses::annotations(cluster, losses);
+            let annotations = losses::patch(cluster, losses);
             let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
             executor.write_metadata(cluster, metadata).await?;
-            Ok(format!("annotation {} updated", names::RECORDS_LOST))
+            Ok(format!("annotation {} updated", annotations::RECORDS_LOST))
         }
         _ => Err(StepError::Internal(format!(
             "{} is not a step of a cluster",
@@ -192,7 +194,7 @@ pub(crate) async fn added_step(
 }
 
 async fn mark_formed(executor: &Executor, key: ObjectKey<'_>) -> StepResult {
-    let annotations = json!({ names::FORMED: key.uid });
+    let annotations = annotations::FORMED.patch(Some(key.uid));
     let patch = json!({ "metadata": { "uid": key.uid, "annotations": annotations } });
     executor
         .merge::<RivvenCluster>(key.namespace, key.name, patch)
@@ -204,7 +206,7 @@ async fn record_moves(executor: &Executor, cluster: &RivvenCluster, moves: &[Mov
     let value = (!moves.is_empty()).then(|| moves::text(moves));
     // The `resourceVersion` keeps a stale list of moves from replacing a newer one.
     let (key, version) = (ObjectKey::of(cluster), cluster.resource_version());
-    let metadata = json!({ "uid": key.uid, "resourceVersion": version, "annotations": { names::MOVES: value } });
+    let metadata = json!({ "uid": key.uid, "resourceVersion": version, "annotations": annotations::MOVES.patch(value.as_deref()) });
     executor
         .merge::<RivvenCluster>(key.namespace, key.name, json!({ "metadata": metadata }))
         .await?;
@@ -238,8 +240,7 @@ async fn apply_object(
 /// Returns the fields that were saved from a StatefulSet that is being replaced.
 fn replaced_set(view: &ClusterView) -> Option<Value> {
     let map = view.desired.get(&Object::ConfigMap)?;
-    let value = map["metadata"]["annotations"][names::REPLACED].as_str()?;
-    serde_json::from_str(value).ok()
+    map["metadata"]["annotations"].load(annotations::REPLACED)
 }
 
 /// Returns the auth Secret's data: the token, generated once, and the operator's login, if any.

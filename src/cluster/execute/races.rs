@@ -7,8 +7,9 @@ use rivven_fsm::cluster::pod_check::DryRun;
 use rivven_fsm::cluster::{Object, Step, quantity};
 use serde_json::Value;
 
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, TlsSpec};
-use crate::cluster::observe::ClusterView;
+use crate::cluster::view::ClusterView;
 use crate::k8s::dry_run;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
@@ -61,8 +62,8 @@ pub(super) async fn ensure_size_not_requested(
     }
     let api = executor.api::<PersistentVolumeClaim>(namespace);
     let live = api.get_metadata_opt(claim).await?;
-    let asked = live.and_then(|live| live.annotations().get(names::ASKED).cloned());
-    if asked == Some(bytes.to_string()) {
+    let asked = live.and_then(|live| live.annotations().load(annotations::ASKED));
+    if asked == Some(bytes) {
         let size = quantity(bytes);
         return Err(StepError::conflict(format!(
             "{size} was already requested for volume claim {claim}"
@@ -107,8 +108,7 @@ pub(super) async fn ensure_successor_can_start(
 
 /// The running proxy has the last valid certificate, and a new pod has only that of the Secret.
 async fn certificate_problem(reader: &Reader, view: &ClusterView, set: &Value) -> Option<String> {
-    let tls = set["spec"]["template"]["metadata"]["annotations"][names::TLS_PROXY].as_str()?;
-    let tls: TlsSpec = serde_json::from_str(tls).ok()?;
+    let tls = set["spec"]["template"]["metadata"]["annotations"].load(TlsSpec::OF_PROXY)?;
     let (secret, (_, broker)) = (tls.cert_secret_name.as_ref()?, view.members.first()?);
     let clients = tls.client_ca_secret_name.as_deref();
     let why = match read_certificate(reader, &broker.namespace, secret, clients).await {
@@ -126,7 +126,7 @@ async fn admission_problem(reader: &Reader, cluster: ObjectKey<'_>, set: &Value)
     match dry_run::admit(reader, cluster.namespace, &pod, Some(&running)).await {
         DryRun::Refused(why) | DryRun::Failed(why) => Some(format!(
             "Kubernetes would not create its next pod: {why}; to continue anyway, annotate the cluster with {}=true",
-            names::SKIP_POD_CHECK
+            annotations::SKIP_POD_CHECK
         )),
         _ => None,
     }

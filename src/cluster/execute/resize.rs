@@ -6,8 +6,9 @@ use kube::core::Status;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
-use crate::cluster::observe::{ClusterView, resize};
 use crate::cluster::rejections;
+use crate::cluster::resolve::resize;
+use crate::cluster::view::ClusterView;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
 use crate::names;

@@ -7,13 +7,14 @@ use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
 use serde_json::json;
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::cluster::losses;
-use crate::cluster::observe::ClusterView;
+use crate::cluster::view::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::{Executor, MANAGER};
 use crate::names;
-use crate::shared::rebuild::{State, recorded};
+use crate::shared::rebuild::{STATE, State, recorded};
 
 /// Sends the `resourceVersion`, so that a stale cache cannot undo a later stage or miss a pause.
 pub(crate) async fn record_rebuild(
@@ -30,15 +31,14 @@ pub(crate) async fn record_rebuild(
     record.stage = stage;
     // A cluster that was never rebuilt keeps no trace of the setting.
     let is_needed = stage != Stage::Off || record.rebuilt_at.is_some();
-    let text = is_needed.then(|| json!(record).to_string());
-    let mut annotations = json!({ names::REBUILD_STATE: text });
+    let mut annotations = STATE.patch(is_needed.then_some(&record));
     if !stage.lacks_volume() {
-        annotations[names::REBUILD] = json!(null);
+        annotations.erase(annotations::REBUILD);
     }
     let metadata =
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
     executor.write_metadata(cluster, metadata).await?;
-    Ok(format!("annotation {} updated", names::REBUILD_STATE))
+    Ok(format!("annotation {} updated", annotations::REBUILD_STATE))
 }
 
 /// Records the name first, so that a stale cache of the cluster cannot change the volume.
@@ -51,7 +51,7 @@ pub(crate) async fn retain_volume(
     let mut record = recorded(cluster);
     record.retained.retain(|it| it != volume);
     record.retained.push(volume.to_owned());
-    let annotations = json!({ names::REBUILD_STATE: json!(record).to_string() });
+    let annotations = STATE.patch(Some(&record));
     let metadata =
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
     executor.write_metadata(cluster, metadata).await?;
@@ -76,27 +76,33 @@ pub(super) async fn record_restore(
     Restored { point, records }: &Restored,
 ) -> Result<(), StepError> {
     // No backup has the canary topic.
-    let mut annotations = json!({ names::CANARY: null });
+    let mut annotations = annotations::CANARY.patch(None);
     let is_rebuild = matches!(view.operations.rebuild.stage, Stage::Rebuilding { .. });
     if let Some(lost) = view.lost.as_ref().filter(|_| is_rebuild) {
-        annotations[names::RECORDS_LOST] = json!(losses::with(cluster, std::slice::from_ref(lost)));
+        annotations.store(
+            annotations::RECORDS_LOST,
+            &losses::with(cluster, std::slice::from_ref(lost)),
+        );
         // On the new volume, the same offsets are other records.
-        annotations[names::LOSSES_SEEN] = json!(null);
-        annotations[names::REBUILD_STATE] = json!(
-            json!(State {
+        annotations.erase(annotations::LOSSES_SEEN);
+        annotations.store(
+            STATE,
+            &State {
                 rebuilt_at: Some(view.observation.seen_at),
                 ..recorded(cluster)
-            })
-            .to_string()
+            },
         );
     } else {
         // Without a restore point the count is unknown too, because the Job's pod is gone.
         let is_empty = *records == 0 && !point.is_empty();
-        annotations[names::RESTORED] = json!(match &view.lost {
-            _ if is_empty => format!("{point}{}", names::NO_RECORDS),
-            Some(missed) => format!("{point}{}{missed}", names::WITHOUT),
-            None => point.clone(),
-        });
+        annotations.store(
+            annotations::RESTORED,
+            &match &view.lost {
+                _ if is_empty => format!("{point}{}", names::NO_RECORDS),
+                Some(missed) => format!("{point}{}{missed}", names::WITHOUT),
+                None => point.clone(),
+            },
+        );
     }
     let metadata =
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });

@@ -6,12 +6,13 @@ use kube::api::PropagationPolicy::{Foreground, Orphan};
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
-use crate::cluster::observe::ClusterView;
-use crate::cluster::observe::history::Halt;
+use crate::annotations;
+use crate::cluster::view::ClusterView;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
 use crate::names;
+use rivven_fsm::change::Halt;
 
 pub(super) struct Workload<'a> {
     pub executor: &'a Executor,
@@ -35,7 +36,7 @@ impl Workload<'_> {
         let patch = json!({ "metadata": {
             "uid": self.live_metadata()["uid"],
             "resourceVersion": self.live_metadata()["resourceVersion"],
-            "annotations": { names::HALTED: json!(halt).to_string() },
+            "annotations": annotations::HALTED.patch(Some(&halt)),
         } });
         self.executor
             .merge::<StatefulSet>(self.cluster.namespace, &set, patch)

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::cluster as fsm;
 
+use super::cluster::LiveCluster;
 use super::external::external_access;
-use super::stored::Stored;
 use crate::broker::{BrokerAddress, Freshness, Inquiry, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -21,13 +21,13 @@ use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::credentials::{Credentials, credentials_for};
 
 /// The state that the brokers report, and the credentials to reach them.
-pub(super) struct Reported {
+pub(crate) struct BrokerReports {
     /// Every broker that the running spec requires, or that has a pod or a claim.
-    pub(super) brokers: Vec<fsm::Broker>,
-    pub(super) partitions: fsm::Partitions,
-    pub(super) credentials: Credentials,
+    pub(crate) brokers: Vec<fsm::Broker>,
+    pub(crate) partitions: fsm::Partitions,
+    pub(crate) credentials: Credentials,
     /// The auth Secret. `None`: not read, because no spec is accepted or the cluster is deleted.
-    pub(super) secret: Option<AuthSecret>,
+    pub(crate) secret: Option<AuthSecret>,
 }
 
 /// The parameters of all requests to the brokers of one cluster.
@@ -42,10 +42,10 @@ struct Query<'a> {
     revision: Option<&'a str>,
 }
 
-pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> Reported {
-    let (cluster, running) = (stored.key, stored.running());
+pub(crate) async fn query_brokers(observer: &Observer, live: &LiveCluster<'_>) -> BrokerReports {
+    let (cluster, running) = (live.key, live.running());
     let mut brokers = list_brokers(&observer.caches, cluster, running.spec.replicas);
-    let serves = stored.deletion().is_none() && stored.history.accepted.is_some();
+    let serves = live.deletion().is_none() && live.history.accepted.is_some();
     // Secrets are not watched, so the kubelet is the first to notice that this one is deleted.
     let name = names::auth_secret(cluster.name);
     let lacks_secret = |pod: &fsm::Pod| matches!(&pod.container, fsm::Container::Waiting { message, .. } if message.contains(&name));
@@ -68,9 +68,9 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     let query = Query {
         cluster,
         credentials: &credentials,
-        freshness: stored.freshness(),
+        freshness: live.freshness(),
         token: keys.map(|keys| &keys.token).filter(|_| clustering),
-        revision: stored
+        revision: live
             .stateful_set
             .as_ref()
             .and_then(|set| set.update_revision.as_deref()),
@@ -85,7 +85,7 @@ pub(super) async fn query_brokers(observer: &Observer, stored: &Stored<'_>) -> R
     } else {
         fsm::Partitions::Unreplicated
     };
-    Reported {
+    BrokerReports {
         brokers,
         partitions,
         credentials,
@@ -283,7 +283,7 @@ async fn login_refusals(
 }
 
 /// Returns the member and the address for every ordinal up to the highest in `brokers`.
-pub(super) fn list_members(
+pub(crate) fn list_members(
     settings: &Settings,
     cluster: ObjectKey<'_>,
     credentials: &Credentials,

@@ -4,6 +4,7 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::Observation;
 use rivven_fsm::retention::Enforcement;
 
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::{BrokerAddress, Load, Token};
 use crate::k8s::caches::Caches;
@@ -93,7 +94,7 @@ pub(crate) fn connection_limit(
 pub(crate) fn kept_records(memory: &Memory, cluster: &RivvenCluster) -> u64 {
     let uid = cluster
         .uid()
-        .filter(|_| cluster.annotations().contains_key(names::RESTORED));
+        .filter(|_| cluster.annotations().has(annotations::RESTORED));
     uid.and_then(|uid| {
         memory.get(&uid, |state| {
             state
@@ -108,7 +109,7 @@ pub(crate) fn kept_records(memory: &Memory, cluster: &RivvenCluster) -> u64 {
 
 /// Reports a `restoreFrom` that had no records, until a person confirms the restore.
 pub(crate) fn empty_restore(cluster: &RivvenCluster) -> Option<String> {
-    let restored = cluster.annotations().get(names::RESTORED)?;
+    let restored = cluster.annotations().load(annotations::RESTORED)?;
     let point = restored.strip_suffix(names::NO_RECORDS)?;
     // Users can write the annotation.
     Some(format!("the restored backup ({point:.64}) had no records"))
@@ -116,7 +117,7 @@ pub(crate) fn empty_restore(cluster: &RivvenCluster) -> Option<String> {
 
 /// Reports a `restoreFrom` whose backup had a gap, until a person confirms the restore.
 pub(crate) fn incomplete_restore(cluster: &RivvenCluster) -> Option<String> {
-    let restored = cluster.annotations().get(names::RESTORED)?;
+    let restored = cluster.annotations().load(annotations::RESTORED)?;
     let (_, missed) = restored.split_once(names::WITHOUT)?;
     // Users can write the annotation.
     Some(format!("the restored backup lacks {missed:.1024}"))

@@ -13,7 +13,7 @@ const MAX_LISTED: usize = 10;
 
 /// Returns the topics and connects with a permitted reference to a cluster, as `Kind
 /// namespace/name`, followed by the unreadable scopes that may hold more.
-pub(super) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<String> {
+pub(crate) fn list_dependents(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<String> {
     let target = (cluster.namespace, cluster.name);
     let may = |namespace: &str| may_refer(caches, cluster.namespace, cluster.name, namespace);
     let mut topics = caches.topic_names.of(Some(target));

@@ -15,7 +15,7 @@ use crate::k8s::ownership;
 use crate::names;
 
 /// Returns the external addresses of a broker, if the cluster controls its Service.
-pub(super) fn external_access(
+pub(crate) fn external_access(
     caches: &Caches,
     cluster: ObjectKey<'_>,
     ordinal: u32,
@@ -34,7 +34,7 @@ pub(super) fn external_access(
 /// Returns the owned objects that are no longer desired. Reads only caches, so that an idle
 /// operator sends no requests: an object that lost its label is left to the garbage collector. A
 /// departing broker keeps its Service while `stays` returns true.
-pub(super) fn surplus_external_objects(
+pub(crate) fn surplus_external_objects(
     caches: &Caches,
     cluster: ObjectKey<'_>,
     desired: &BTreeMap<Object, Value>,

@@ -10,7 +10,7 @@ use crate::k8s::read::Reader;
 use crate::names;
 
 /// Returns an object from its cache, or else from the API server.
-pub(super) async fn live_object(
+pub(crate) async fn live_object(
     caches: &Caches,
     reader: &Reader,
     cluster: ObjectKey<'_>,
@@ -20,7 +20,7 @@ pub(super) async fn live_object(
     reader.owned(caches, kind, cluster.namespace, &name).await
 }
 
-pub(super) fn cached_object(caches: &Caches, key: ObjectKey<'_>, object: Object) -> Option<Value> {
+pub(crate) fn cached_object(caches: &Caches, key: ObjectKey<'_>, object: Object) -> Option<Value> {
     caches.json(object.kind(), key.namespace, &object_name(key.name, object))
 }
 

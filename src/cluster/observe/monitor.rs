@@ -6,27 +6,27 @@ use rivven_fsm::cluster::{Object, Presence};
 use serde_json::Value;
 
 use super::live::{cached_object, live_object};
-use super::objects::Separate;
+use super::objects::ObjectState;
+use crate::annotations::{self, Annotations};
 use crate::k8s::compare;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, ownership, uid_of};
-use crate::names;
 use crate::observer::Observer;
 
 /// Returns the comparison, and whether a monitor that is no longer desired may still exist. A match is
 /// cached for some minutes.
-pub(super) async fn compare_monitor(
+pub(crate) async fn compare_monitor(
     observer: &Observer,
     cluster: ObjectKey<'_>,
     desired: &BTreeMap<Object, Value>,
-) -> (Separate, bool) {
+) -> (ObjectState, bool) {
     if desired.is_empty() {
-        return (Separate::default(), false);
+        return (ObjectState::default(), false);
     }
     let (caches, reader) = (&observer.caches, &observer.reader);
     let read = || live_object(caches, reader, cluster, Object::ServiceMonitor);
-    let compared = |presence, live| Separate {
+    let compared = |presence, live| ObjectState {
         desired: None,
         presence: Some(presence),
         live,
@@ -36,17 +36,17 @@ pub(super) async fn compare_monitor(
         reader.cache.remove(&key);
         // It is read only if the live ConfigMap records it.
         let is_recorded = cached_object(caches, cluster, Object::ConfigMap)
-            .is_some_and(|map| map["metadata"]["annotations"][names::UNWATCHED].is_string());
+            .is_some_and(|map| map["metadata"]["annotations"].has(annotations::UNWATCHED));
         if !is_recorded {
-            return (Separate::default(), false);
+            return (ObjectState::default(), false);
         }
         return match read().await {
             Ok(Some(found)) if ownership(&found, cluster.uid) == Presence::Current => {
                 let uid = uid_of(&found);
                 (compared(Presence::Surplus { uid }, Some(found)), true)
             }
-            Ok(_) | Err(ObserveError::NoSuchKind { .. }) => (Separate::default(), false),
-            Err(_) => (Separate::default(), true),
+            Ok(_) | Err(ObserveError::NoSuchKind { .. }) => (ObjectState::default(), false),
+            Err(_) => (ObjectState::default(), true),
         };
     };
     let hash = compare::hash(monitor);

@@ -7,7 +7,7 @@ use kube::{Api, Client, ResourceExt};
 use rivven_fsm::cluster::rebuild::Rebuild;
 use rivven_fsm::cluster::{Broker, Claim, FailedNode, Pod};
 
-use super::stored::Stored;
+use super::cluster::LiveCluster;
 use crate::errors::in_words;
 use crate::k8s::pod;
 use crate::k8s::pod_spec::HOSTNAME_LABEL;
@@ -19,9 +19,9 @@ use crate::shared::rebuild::recorded;
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const NAME_FIELD: &str = "metadata.name";
 
-pub(super) async fn observe(
+pub(crate) async fn observe(
     observer: &Observer,
-    stored: &Stored<'_>,
+    owner: &LiveCluster<'_>,
     brokers: &[Broker],
     rebuild: &mut Rebuild,
 ) {
@@ -31,12 +31,12 @@ pub(super) async fn observe(
     }
     let [broker] = brokers else { return };
     if broker.pod.as_ref().is_some_and(Pod::is_up)
-        || stored.cluster.spec.stopped
-        || stored.deletion().is_some()
+        || owner.cluster.spec.stopped
+        || owner.deletion().is_some()
     {
         return;
     }
-    let live = broker_pod(&observer.caches, stored.key, 0);
+    let live = broker_pod(&observer.caches, owner.key, 0);
     let name = live
         .as_ref()
         .and_then(|it| it.spec.as_ref()?.node_name.clone());
@@ -49,8 +49,8 @@ pub(super) async fn observe(
         return;
     }
     let claim = broker.claim.as_ref().filter(|it| it.bound && !it.deleting);
-    let named = recorded(stored.cluster).retained;
-    let cached = claim.and_then(|it| observer.caches.claims.get(stored.key.namespace, &it.name));
+    let named = recorded(owner.cluster).retained;
+    let cached = claim.and_then(|it| observer.caches.claims.get(owner.key.namespace, &it.name));
     let selected = cached.and_then(|it| it.annotations().get(pod::SELECTED_NODE).cloned());
     match read(&observer.reader.client, name, selected, claim, &named).await {
         Ok(node) => rebuild.failed_node = node,

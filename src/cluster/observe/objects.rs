@@ -8,13 +8,13 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::Value;
 
-use super::admission::Chosen;
-use super::brokers::Reported;
-use super::desired::Desired;
+use super::brokers::BrokerReports;
+use super::cluster::LiveCluster;
 use super::external::surplus_external_objects;
 use super::live::{cached_object, live_object};
 use super::references::References;
-use super::stored::Stored;
+use crate::annotations::{self, Annotations};
+use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -27,93 +27,85 @@ use crate::shared::auth_secret::{AuthKeys, AuthSecret, read_auth_secret};
 use crate::shared::certificate::SecretError;
 use crate::shared::credentials::Users;
 
-/// The result of the comparison.
+/// The live objects, and how each differs from the desired one.
 #[derive(Default)]
-pub(super) struct Compared {
-    pub(super) live: BTreeMap<Object, Value>,
-    pub(super) objects: Vec<(Object, Presence)>,
+pub(crate) struct LiveObjects {
+    pub(crate) live: BTreeMap<Object, Value>,
+    pub(crate) presences: Vec<(Object, Presence)>,
     /// The token of the admin API, if the auth Secret has one.
-    pub(super) token: Option<Token>,
+    pub(crate) token: Option<Token>,
     /// The login to store with the token.
-    pub(super) login: Option<Login>,
+    pub(crate) login: Option<Login>,
 }
 
 /// An object that a stage of its own compares.
 #[derive(Default)]
-pub(super) struct Separate {
+pub(crate) struct ObjectState {
     /// `None` also if it is among the objects of the `desired` stage.
-    pub(super) desired: Option<Value>,
+    pub(crate) desired: Option<Value>,
     /// `None`: the decision ignores the object.
-    pub(super) presence: Option<Presence>,
-    pub(super) live: Option<Value>,
+    pub(crate) presence: Option<Presence>,
+    pub(crate) live: Option<Value>,
 }
 
-/// Returns the desired objects and the comparison, with the `separate` objects added to both.
-pub(super) fn combine(
-    mut desired: Desired,
-    mut compared: Compared,
-    separate: [(Object, Separate); 3],
-) -> (Desired, Compared) {
-    for (object, it) in separate {
-        desired
-            .objects
-            .extend(it.desired.map(|value| (object, value)));
-        if let Some(presence) = it.presence {
-            compared.objects.push((object, presence));
-            compared.live.extend(it.live.map(|live| (object, live)));
+impl LiveObjects {
+    pub(crate) fn add(
+        &mut self,
+        object: Object,
+        state: ObjectState,
+        desired: &mut BTreeMap<Object, Value>,
+    ) {
+        desired.extend(state.desired.map(|value| (object, value)));
+        if let Some(presence) = state.presence {
+            self.presences.push((object, presence));
+            self.live.extend(state.live.map(|live| (object, live)));
         }
     }
-    (desired, compared)
 }
 
-pub(super) async fn compare_objects(
+pub(crate) async fn compare_objects(
     observer: &Observer,
-    stored: &Stored<'_>,
+    owner: &LiveCluster<'_>,
     references: &References<'_>,
-    reported: &Reported,
-    chosen: &Chosen,
-    desired: &Desired,
-) -> Compared {
-    let secret = match &reported.secret {
+    reports: &BrokerReports,
+    spec: &RivvenClusterSpec,
+    desired: &BTreeMap<Object, Value>,
+) -> LiveObjects {
+    let secret = match &reports.secret {
         Some(secret) => secret.clone(),
-        None if desired.objects.is_empty() => return Compared::default(),
-        None if stored.is_first_attempt => AuthSecret::without_keys(Presence::Missing),
-        None => read_auth_secret(observer, stored.key).await,
+        None if desired.is_empty() => return LiveObjects::default(),
+        None if owner.is_first_attempt => AuthSecret::without_keys(Presence::Missing),
+        None => read_auth_secret(observer, owner.key).await,
     };
     let token = secret.keys.as_ref().map(|keys| keys.token.clone());
-    if desired.objects.is_empty() {
-        return Compared {
+    if desired.is_empty() {
+        return LiveObjects {
             token,
-            ..Compared::default()
+            ..LiveObjects::default()
         };
     }
     let kept = secret.keys.as_ref().and_then(|keys| keys.login.as_ref());
-    let login = login_to_keep(
-        &observer.caches,
-        stored.key,
-        references.users(chosen.spec(stored)),
-        kept,
-    );
-    let mut compared = Compared {
+    let login = login_to_keep(&observer.caches, owner.key, references.users(spec), kept);
+    let mut compared = LiveObjects {
         token,
         login,
-        ..Compared::default()
+        ..LiveObjects::default()
     };
     compare_secret(
         &observer.reader,
         &observer.memory,
-        stored,
+        owner,
         secret,
         desired,
         &mut compared,
     );
-    compare_others(observer, stored, desired, &mut compared).await;
+    compare_others(observer, owner, desired, &mut compared).await;
     find_surplus(
         &observer.caches,
         &observer.settings,
-        stored,
-        reported,
-        chosen,
+        owner,
+        reports,
+        spec,
         desired,
         &mut compared,
     );
@@ -124,17 +116,14 @@ pub(super) async fn compare_objects(
 fn compare_secret(
     reader: &Reader,
     memory: &Memory,
-    stored: &Stored<'_>,
+    owner: &LiveCluster<'_>,
     secret: AuthSecret,
-    desired: &Desired,
-    compared: &mut Compared,
+    desired: &BTreeMap<Object, Value>,
+    compared: &mut LiveObjects,
 ) {
-    let rendered = desired
-        .objects
-        .get(&Object::AuthSecret)
-        .unwrap_or(&Value::Null);
+    let rendered = desired.get(&Object::AuthSecret).unwrap_or(&Value::Null);
     let is_drifted = |keys: &AuthKeys| {
-        compare_object(memory, rendered, Some(&keys.live()), stored.key.uid) == Presence::Drifted
+        compare_object(memory, rendered, Some(&keys.live()), owner.key.uid) == Presence::Drifted
     };
     let exists = secret.presence == Presence::Current;
     let presence = match secret.keys {
@@ -142,45 +131,44 @@ fn compare_secret(
             // The Secret is about to be written, which makes the cached copy stale.
             reader
                 .cache
-                .remove(&stored.key.cache_key(names::auth_secret(stored.key.name)));
+                .remove(&owner.key.cache_key(names::auth_secret(owner.key.name)));
             compared.live.insert(Object::AuthSecret, keys.live());
             Presence::Stale
         }
         _ => secret.presence,
     };
-    compared.objects.push((Object::AuthSecret, presence));
+    compared.presences.push((Object::AuthSecret, presence));
 }
 
 async fn compare_others(
     observer: &Observer,
-    stored: &Stored<'_>,
-    desired: &Desired,
-    compared: &mut Compared,
+    owner: &LiveCluster<'_>,
+    desired: &BTreeMap<Object, Value>,
+    compared: &mut LiveObjects,
 ) {
     let is_compared_apart =
         |object: &Object| matches!(object, Object::AuthSecret | Object::ServiceMonitor);
     let others = desired
-        .objects
         .iter()
         .filter(|(object, _)| !is_compared_apart(object));
     let found = others.map(|(object, rendered)| async move {
         let live = match object {
-            Object::StatefulSet => Ok(stored.live_set.clone()),
-            Object::Certificate => observer.reader.certificate(stored.key, rendered).await,
+            Object::StatefulSet => Ok(owner.live_set.clone()),
+            Object::Certificate => observer.reader.certificate(owner.key, rendered).await,
             // A collision of an optional object would be noticed only after the brokers have started.
-            _ if stored.is_first_attempt && !object.is_external_access() => {
-                Ok(cached_object(&observer.caches, stored.key, *object))
+            _ if owner.is_first_attempt && !object.is_external_access() => {
+                Ok(cached_object(&observer.caches, owner.key, *object))
             }
-            _ => live_object(&observer.caches, &observer.reader, stored.key, *object).await,
+            _ => live_object(&observer.caches, &observer.reader, owner.key, *object).await,
         };
         (*object, rendered, live)
     });
     for (object, rendered, live) in join_all(found).await {
         let presence = match &live {
-            Ok(live) => compare_object(&observer.memory, rendered, live.as_ref(), stored.key.uid),
+            Ok(live) => compare_object(&observer.memory, rendered, live.as_ref(), owner.key.uid),
             Err(error) => Presence::Unknown { why: error.cause() },
         };
-        compared.objects.push((object, presence));
+        compared.presences.push((object, presence));
         compared
             .live
             .extend(live.ok().flatten().map(|live| (object, live)));
@@ -190,34 +178,34 @@ async fn compare_others(
 fn find_surplus(
     caches: &Caches,
     settings: &Settings,
-    stored: &Stored<'_>,
-    reported: &Reported,
-    chosen: &Chosen,
-    desired: &Desired,
-    compared: &mut Compared,
+    owner: &LiveCluster<'_>,
+    reports: &BrokerReports,
+    spec: &RivvenClusterSpec,
+    desired: &BTreeMap<Object, Value>,
+    compared: &mut LiveObjects,
 ) {
     let runs = |ordinal| {
-        reported
+        reports
             .brokers
             .iter()
             .any(|broker| broker.ordinal == ordinal && broker.pod.is_some())
     };
     // A departing broker stays reachable for external clients until its pod is gone.
     let stays = |ordinal| {
-        chosen.spec(stored).external_access.is_some()
+        spec.external_access.is_some()
             && settings.allowed.has(Object::ExternalService(ordinal))
             && runs(ordinal)
     };
-    for (object, live) in surplus_external_objects(caches, stored.key, &desired.objects, stays) {
+    for (object, live) in surplus_external_objects(caches, owner.key, desired, stays) {
         let uid = uid_of(&live);
-        compared.objects.push((object, Presence::Surplus { uid }));
+        compared.presences.push((object, Presence::Surplus { uid }));
         compared.live.insert(object, live);
     }
 }
 
 /// Returns the login to store in the auth Secret. The `kept` login stays while any pod runs with
 /// previous `users`, or a restarted operator could not check if that broker is safe to restart.
-pub(super) fn login_to_keep(
+pub(crate) fn login_to_keep(
     caches: &Caches,
     cluster: ObjectKey<'_>,
     users: Option<&Result<Arc<Users>, SecretError>>,
@@ -234,7 +222,7 @@ pub(super) fn login_to_keep(
     });
     if pods
         .iter()
-        .all(|pod| pod.annotations().get(names::USERS) == hash)
+        .all(|pod| pod.annotations().load(annotations::USERS) == hash)
     {
         users.map(|users| users.login.clone())
     } else {

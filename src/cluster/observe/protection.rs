@@ -2,18 +2,18 @@
 
 use kube::ResourceExt;
 use rivven_fsm::Reason;
+use rivven_fsm::change::{Feature, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
 use serde_json::Value;
 
-use super::desired::restart_command;
-use super::history::History;
-use super::revision::{Optional, Revision};
-use super::stored::has_aborted_records;
+use super::cluster::has_aborted_records;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::Load;
 use crate::broker::capabilities::proxy_knows_protocol;
-use crate::cluster::render::Generation;
+use crate::cluster::history;
+use crate::cluster::revision::Revision;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::redact::sanitize;
 use crate::k8s::{metadata, pod};
@@ -31,7 +31,7 @@ pub(crate) fn observe(
     load: Load,
 ) -> Findings {
     let (key, mut findings) = (ObjectKey::of(cluster), Findings::default());
-    let accepted = set.and_then(|set| History::of(set).accepted);
+    let accepted = set.and_then(|set| history::read(set).accepted);
     findings.has_aborted_records = has_aborted_records(&observer.caches, key);
     let proxy_is_default = accepted
         .as_ref()
@@ -54,10 +54,10 @@ pub(crate) fn observe(
         return findings;
     };
     let result = volume_check::result(&live).unwrap_or_default();
-    let holds_files = accepted.as_ref().filter(|it| it.needs_check());
+    let holds_files = accepted.as_ref().filter(|it| it.needs().check);
     findings.open_files = holds_files.map(|it| open_files(it, seen, result.files.as_ref(), load));
     add_check_result(&mut findings, cluster, result);
-    let has_workarounds = live.annotations().contains_key(names::WORKAROUNDS);
+    let has_workarounds = live.annotations().has(annotations::WORKAROUNDS);
     if let Some(Answer::Reported { version, .. }) = seen.broker(0).map(|it| &it.answer)
         && has_workarounds
         && !proxy_knows_protocol(version)
@@ -89,13 +89,14 @@ fn open_files(
     files.segments = counted.map_or(0, |it| it.segments).max(when_full);
     files.connections = load.connections;
     files.closed = counted.and_then(Files::describe_closed);
-    files.not_raised = if !accepted.has_known_entry_point() {
+    files.not_raised = if !accepted.needs().launcher {
         Some(
             "the operator raises that limit only for the published image with version 0.0.22"
                 .to_owned(),
         )
     } else if accepted.optional_image(Optional::Launcher).is_none() {
         let why = accepted
+            .variant
             .omitted_because
             .as_ref()
             .map(|why| format!(" ({why})"));
@@ -129,14 +130,14 @@ fn add_check_result(
 
     let (damage, key) = (result.damaged?, ObjectKey::of(cluster));
     let id = format!("{:.8}", metadata::hash(&[damage.as_bytes()]));
-    let is_confirmed = cluster.annotations().get(names::CONFIRM_DAMAGE) == Some(&id);
+    let is_confirmed = cluster.annotations().load(annotations::CONFIRM_DAMAGE) == Some(&id);
     findings.volume_damaged = (!is_confirmed).then(|| {
         format!(
             "{}; to confirm it: kubectl annotate rivvencluster {} -n {} --overwrite {}={id}",
             sanitize(&damage, &[]),
             key.name,
             key.namespace,
-            names::CONFIRM_DAMAGE
+            annotations::CONFIRM_DAMAGE
         )
     });
     Some(())
@@ -150,23 +151,28 @@ fn add_omissions(
     accepted: &Revision,
 ) {
     let lacks = |container: &str| {
-        let why = match (&accepted.omitted_because, &observer.settings.backup_image) {
+        let why = match (
+            &accepted.variant.omitted_because,
+            &observer.settings.backup_image,
+        ) {
             (Some(why), _) => format!("it kept the pod from starting ({why})"),
             (None, None) => "the operator runs without --backup-image".to_owned(),
             (None, Some(_)) => "the spec was refused when the broker restarted".to_owned(),
         };
-        let restart = restart_command(key.namespace, key.name);
+        let restart = names::restart_command(key.namespace, key.name);
         Some(format!(
             "the pod has no container {container}, because {why}; correct that, and restart the broker: {restart}"
         ))
     };
-    let is_due = |first| (first..=Generation::NEWEST).contains(&accepted.generation);
-    if is_due(Generation::CHECKED) && accepted.needs_check() && accepted.check_image.is_none() {
+    let variant = &accepted.variant;
+    let needs = accepted.needs();
+    let is_due = |feature| variant.generation.has(feature) && !variant.is_of_a_newer_operator();
+    if is_due(Feature::VolumeCheck) && needs.check && variant.check_image.is_none() {
         findings.volume_unchecked = lacks(names::CHECK_CONTAINER);
     }
-    if is_due(Generation::PROTECTED)
-        && accepted.has_default_proxy()
-        && accepted.proxy_image.is_none()
+    if is_due(Feature::Workarounds)
+        && needs.proxy == Need::ByDefault
+        && variant.proxy_image.is_none()
     {
         findings.clients_unprotected = lacks(names::PROXY_CONTAINER);
     }

@@ -1,11 +1,8 @@
 //! Observes the TLS proxy in the pod of a standalone broker.
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::cluster::{self as fsm, Object, diagnosis::pod_fault};
-use serde_json::Value;
+use rivven_fsm::cluster::{self as fsm, diagnosis::pod_fault};
 
-use super::live::cached_object;
-use crate::api::TlsSpec;
 use crate::broker::proxy_status;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -17,7 +14,7 @@ use crate::shared::certificate::{follow_proxy, proxy_tls};
 use crate::shared::credentials::Credentials;
 
 /// Asks the proxy whether its certificate has changed, so that the Secret is read only then.
-pub(super) async fn poll(observer: &Observer, key: ObjectKey<'_>, now: DateTime<Utc>) {
+pub(crate) async fn poll(observer: &Observer, key: ObjectKey<'_>, now: DateTime<Utc>) {
     let pod = broker_pod(&observer.caches, key, 0).filter(|pod| pod::facts(pod).is_up());
     let Some(tls) = pod.as_deref().and_then(proxy_tls) else {
         return;
@@ -29,29 +26,9 @@ pub(super) async fn poll(observer: &Observer, key: ObjectKey<'_>, now: DateTime<
     }
 }
 
-/// Keeps the running proxy's certificate in the desired ConfigMap while a change of `tls` waits for
-/// its restart, because backups and workers take their CA from there.
-pub(super) fn keep_served_certificate(
-    caches: &Caches,
-    key: ObjectKey<'_>,
-    desired: &TlsSpec,
-    map: &mut Value,
-) {
-    let served = broker_pod(caches, key, 0).as_deref().and_then(proxy_tls);
-    if served.is_none_or(|served| served == desired.resolved(key.name)) {
-        return;
-    }
-    let live = cached_object(caches, key, Object::ConfigMap).unwrap_or_default();
-    for file in [names::AUTHORITIES_KEY, names::CERTIFICATE_KEY] {
-        if let Some(content) = live["data"].get(file) {
-            map["data"][file] = content.clone();
-        }
-    }
-}
-
 /// Reports a fault of the proxy as that of its pod. This must follow admission, which needs to know
 /// whether the broker's own container has started.
-pub(super) fn add_fault(
+pub(crate) fn add_fault(
     caches: &Caches,
     key: ObjectKey<'_>,
     brokers: &mut [fsm::Broker],

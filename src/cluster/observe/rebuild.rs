@@ -6,23 +6,23 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
 
-use super::stored::Stored;
+use super::cluster::LiveCluster;
+use crate::annotations::{self, Annotations};
 use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
 use crate::api::{RivvenBackup, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::redact::sanitize;
-use crate::names;
 use crate::shared::last_backup::{LastBackup, follower_pods};
 
 /// Returns the state of the rebuild, and the backup to write if it can be used.
-pub(super) fn observe(
+pub(crate) fn observe(
     caches: &Caches,
-    stored: &Stored<'_>,
+    live: &LiveCluster<'_>,
     spec: &RivvenClusterSpec,
     now: DateTime<Utc>,
 ) -> (Rebuild, Option<RestoreFrom>) {
     let mut rebuild = Rebuild::default();
-    (rebuild.stage, rebuild.creates_placeholders) = (stored.rebuild, stored.creates_placeholders());
+    (rebuild.stage, rebuild.creates_placeholders) = (live.rebuild, live.creates_placeholders());
     let Some(settings) = &spec.storage.rebuild else {
         return (rebuild, None);
     };
@@ -32,14 +32,14 @@ pub(super) fn observe(
         RebuildMode::OnRequest => Mode::OnRequest,
         RebuildMode::Automatic => Mode::Automatic(delay),
     });
-    rebuild.requested = stored.cluster.annotations().contains_key(names::REBUILD);
+    rebuild.requested = live.cluster.annotations().has(annotations::REBUILD);
     rebuild.backup_running =
-        !follower_pods(caches, stored.key.namespace, &settings.backup_ref.name).is_empty();
-    let source = source(caches, stored, &settings.backup_ref.name, now);
+        !follower_pods(caches, live.key.namespace, &settings.backup_ref.name).is_empty();
+    let source = source(caches, live, &settings.backup_ref.name, now);
     rebuild.backup_problem = source.as_ref().err().cloned();
     let found = caches
         .backups
-        .get(stored.key.namespace, &settings.backup_ref.name);
+        .get(live.key.namespace, &settings.backup_ref.name);
     if let (Ok(_), Some(Ok(backup))) = (&source, found.as_ref().map(|found| &found.0)) {
         rebuild.shortfalls = shortfalls(backup, now);
     }
@@ -75,31 +75,31 @@ fn shortfalls(backup: &RivvenBackup, now: DateTime<Utc>) -> Vec<String> {
 
 fn source(
     caches: &Caches,
-    stored: &Stored<'_>,
+    live: &LiveCluster<'_>,
     name: &str,
     now: DateTime<Utc>,
 ) -> Result<RestoreFrom, String> {
-    let found = caches.backups.get(stored.key.namespace, name);
+    let found = caches.backups.get(live.key.namespace, name);
     let backup = found
         .as_ref()
         .and_then(|found| found.0.as_ref().ok())
         .ok_or_else(|| format!("RivvenBackup {name} does not exist"))?;
-    if backup.spec.cluster_ref.name != stored.key.name {
+    if backup.spec.cluster_ref.name != live.key.name {
         return Err(format!("RivvenBackup {name} saves another cluster"));
     }
     // After a loss only the archive counts: its RivvenBackup may have been created again since.
-    if !stored.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
+    if !live.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
         return Err(format!("RivvenBackup {name} has not succeeded yet"));
     }
-    let until = stored
+    let until = live
         .cluster
         .annotations()
-        .get(names::REBUILD)
+        .load(annotations::REBUILD)
         .filter(|until| *until != "latest");
     if until.is_some_and(|until| DateTime::parse_from_rfc3339(until).is_err()) {
         return Err(format!(
             "the annotation {} must be \"latest\" or a time such as 2026-12-18T09:41:07Z",
-            names::REBUILD
+            annotations::REBUILD
         ));
     }
     Ok(RestoreFrom {

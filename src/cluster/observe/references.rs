@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::Prerequisite;
 use serde_json::{Value, json};
 
-use super::certificate::Verdict;
+use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::Certificate;
 use crate::k8s::compare;
@@ -23,21 +23,24 @@ type ReadCertificate = Result<Arc<Certificate>, SecretError>;
 
 /// The referenced objects, or the errors from reading them.
 #[derive(Default)]
-pub(super) struct References<'a> {
+pub(crate) struct References<'a> {
     /// Keyed by TLS settings. `None`: the brokers serve no certificate.
     certificates: Vec<(&'a TlsSpec, Option<ReadCertificate>)>,
     /// Keyed by Secret name.
     users: BTreeMap<&'a str, Result<Arc<Users>, SecretError>>,
     /// The hash of the RBAC rules, by ConfigMap name. `None`: the ConfigMap does not exist.
     rules: BTreeMap<&'a str, Result<Option<String>, ObserveError>>,
+    /// The hashes of users and rules, for the pod template.
+    pub(crate) hashes: BTreeMap<String, String>,
     /// Unreadable objects are assumed to exist.
     assume_present: bool,
 }
 
-pub(super) async fn read_references<'a>(
+pub(crate) async fn read_references<'a>(
     reader: &Reader,
     cluster: ObjectKey<'_>,
     specs: impl IntoIterator<Item = (&'a RivvenClusterSpec, bool)>,
+    set: Option<&Value>,
 ) -> References<'a> {
     let mut read = References {
         assume_present: reader.plan_only,
@@ -62,6 +65,7 @@ pub(super) async fn read_references<'a>(
                 .insert(name, rules_hash(reader, cluster.namespace, name).await);
         }
     }
+    read.hashes = read.hashes_or_those_of(set);
     read
 }
 
@@ -86,7 +90,7 @@ async fn rules_hash(
 
 impl References<'_> {
     /// The certificate that a spec names, if any.
-    pub(super) fn certificate(&self, spec: &RivvenClusterSpec) -> Option<&ReadCertificate> {
+    pub(crate) fn certificate(&self, spec: &RivvenClusterSpec) -> Option<&ReadCertificate> {
         self.certificates
             .iter()
             .find(|(tls, _)| **tls == spec.tls)?
@@ -95,18 +99,18 @@ impl References<'_> {
     }
 
     /// The users that a spec names, if any.
-    pub(super) fn users(
+    pub(crate) fn users(
         &self,
         spec: &RivvenClusterSpec,
     ) -> Option<&Result<Arc<Users>, SecretError>> {
         self.users.get(spec.users()?)
     }
 
-    /// Returns the objects that must exist for a spec, given the verdict on its certificate.
-    pub(super) fn prerequisites(
+    /// Returns the objects that must exist for a spec, among them its certificate if that is missing.
+    pub(crate) fn prerequisites(
         &self,
         spec: &RivvenClusterSpec,
-        certificate: &Verdict,
+        certificate: Option<Prerequisite>,
     ) -> Vec<Prerequisite> {
         let users = self
             .users(spec)
@@ -119,13 +123,7 @@ impl References<'_> {
                 present,
             })
         });
-        let mut all: Vec<_> = certificate
-            .missing
-            .clone()
-            .into_iter()
-            .chain(users)
-            .chain(rules)
-            .collect();
+        let mut all: Vec<_> = certificate.into_iter().chain(users).chain(rules).collect();
         for prerequisite in all.iter_mut().filter(|_| self.assume_present) {
             prerequisite.present.get_or_insert(true);
         }
@@ -134,16 +132,17 @@ impl References<'_> {
 
     /// Returns the hashes of users and rules for the pod template. A missing or unreadable object
     /// keeps its hash from the live template, so that a brief absence restarts no broker.
-    pub(super) fn hashes(&self, set: Option<&Value>) -> BTreeMap<String, String> {
+    fn hashes_or_those_of(&self, set: Option<&Value>) -> BTreeMap<String, String> {
         let rules = self.rules.iter().filter_map(|(name, rules)| {
             let hash = rules.as_ref().ok().cloned().flatten();
-            let hash = hash.or_else(|| live_hash(set?, "/configMap/name", name, names::RULES))?;
+            let hash =
+                hash.or_else(|| live_hash(set?, "/configMap/name", name, annotations::RULES))?;
             Some(((*name).to_owned(), hash))
         });
         let users = self.users.iter().filter_map(|(name, users)| {
             let hash = users.as_ref().ok().map(|users| users.hash.clone());
             let hash =
-                hash.or_else(|| live_hash(set?, "/secret/secretName", name, names::USERS))?;
+                hash.or_else(|| live_hash(set?, "/secret/secretName", name, annotations::USERS))?;
             Some((names::users_file(name), hash))
         });
         rules.chain(users).collect()
@@ -151,18 +150,20 @@ impl References<'_> {
 }
 
 /// Returns a hash annotation of the live pod template, if the template mounts the object `name`.
-fn live_hash(set: &Value, source: &str, name: &str, annotation: &str) -> Option<String> {
+fn live_hash(
+    set: &Value,
+    source: &str,
+    name: &str,
+    annotation: Annotation<Text>,
+) -> Option<String> {
     let template = set.pointer("/spec/template")?;
     let volumes = template.pointer("/spec/volumes")?.as_array()?;
     volumes
         .iter()
         .find(|volume| volume.pointer(source).is_some_and(|found| found == name))?;
-    Some(
-        template["metadata"]["annotations"]
-            .get(annotation)?
-            .as_str()?
-            .to_owned(),
-    )
+    template["metadata"]["annotations"]
+        .load(annotation)
+        .cloned()
 }
 
 #[cfg(test)]
@@ -217,9 +218,9 @@ mod tests {
             uid: "u",
         };
         let rules = async |set: Option<&Value>| {
-            read_references(&observer.reader, cluster, [(&spec, true)])
+            read_references(&observer.reader, cluster, [(&spec, true)], set)
                 .await
-                .hashes(set)
+                .hashes
         };
         let first = rules(None).await;
         assert_eq!(first.len(), 1);
@@ -231,7 +232,7 @@ mod tests {
         *content.lock().unwrap() = None;
         tokio::time::advance(MAX_AGE).await;
         let live = |name: &str| {
-            let annotations = json!({ names::RULES: second["rules"] });
+            let annotations = annotations::RULES.patch(Some(&second["rules"]));
             let volumes = json!([{ "name": "rbac", "configMap": { "name": name } }]);
             json!({ "spec": { "template": { "metadata": { "annotations": annotations }, "spec": { "volumes": volumes } } } })
         };

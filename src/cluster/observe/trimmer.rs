@@ -1,17 +1,16 @@
 //! Observes the container that keeps the write-ahead log of a standalone broker empty.
 
+use rivven_fsm::change::{Feature, Need, Revision as _};
 use rivven_fsm::cluster::Trimmer;
 
-use super::desired::restart_command;
-use super::stored::Stored;
-use crate::cluster::render::Generation;
+use super::cluster::LiveCluster;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
-pub(super) fn observe(observer: &Observer, stored: &Stored<'_>) -> Option<Trimmer> {
-    let (key, accepted) = (stored.key, stored.history.accepted.as_ref()?);
+pub(crate) fn observe(observer: &Observer, live: &LiveCluster<'_>) -> Option<Trimmer> {
+    let (key, accepted) = (live.key, live.history.accepted.as_ref()?);
     let pod = broker_pod(&observer.caches, key, 0)?;
     if pod::container_status(&pod, names::TRIMMER_CONTAINER).is_some() {
         let mut facts = pod::container_facts(&pod, names::TRIMMER_CONTAINER);
@@ -19,10 +18,10 @@ pub(super) fn observe(observer: &Observer, stored: &Stored<'_>) -> Option<Trimme
         facts.ready = false;
         return Some(Trimmer::Container(Box::new(facts)));
     }
-    let is_omitted = accepted.needs_trimmer()
-        && accepted.trimmer_image.is_none()
-        && accepted.generation >= Generation::TRIMMED
-        && !accepted.is_of_a_newer_operator();
+    let is_omitted = accepted.needs().trimmer != Need::No
+        && accepted.variant.trimmer_image.is_none()
+        && accepted.variant.generation.has(Feature::Trimmer)
+        && !accepted.variant.is_of_a_newer_operator();
     let advice = match observer.settings.backup_image {
         Some(_) => {
             "a quota, limit range or policy may have refused it; make room for it, or set sidecars.walTrimmer.resources"
@@ -30,7 +29,7 @@ pub(super) fn observe(observer: &Observer, stored: &Stored<'_>) -> Option<Trimme
         None => "start the operator with --backup-image, as its chart does",
     };
     is_omitted.then(|| {
-        let restart = restart_command(key.namespace, key.name);
+        let restart = names::restart_command(key.namespace, key.name);
         Trimmer::Omitted(format!(
             "the pod has no container wal-trimmer: {advice}; then restart the broker: {restart}"
         ))

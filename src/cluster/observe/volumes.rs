@@ -8,8 +8,8 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rivven_fsm::cluster::{self as fsm, Claim};
 
-use super::admission::Chosen;
-use super::stored::Stored;
+use super::cluster::LiveCluster;
+use crate::api::RivvenClusterSpec;
 use crate::cluster::rejections;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -23,22 +23,23 @@ use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
 /// Returns the brokers, also those that do not exist yet, with rejections, unwatched claims and usage.
-pub(super) async fn with_volumes(
+pub(crate) async fn with_volumes(
     observer: &Observer,
-    stored: &Stored<'_>,
-    chosen: &Chosen,
+    owner: &LiveCluster<'_>,
+    in_force: Option<&RivvenClusterSpec>,
+    storage_bytes: u64,
     mut brokers: Vec<fsm::Broker>,
     now: DateTime<Utc>,
 ) -> Result<Vec<fsm::Broker>, ObserveError> {
-    let spec = chosen.spec(stored);
+    let spec = in_force.unwrap_or(&owner.cluster.spec);
     fit_to_replicas(&mut brokers, spec.replicas);
-    add_rejections(&observer.memory, &mut brokers, chosen.storage_bytes);
-    if stored.has_finalizer() && chosen.in_force.is_some() && stored.deletion().is_none() {
-        find_claims(&observer.reader, stored, &mut brokers, spec.replicas).await?;
+    add_rejections(&observer.memory, &mut brokers, storage_bytes);
+    if owner.has_finalizer() && in_force.is_some() && owner.deletion().is_none() {
+        find_claims(&observer.reader, owner, &mut brokers, spec.replicas).await?;
     }
     measure_volumes(
         observer,
-        stored,
+        owner,
         &mut brokers,
         spec.auto_expand().is_some(),
         now,
@@ -68,15 +69,15 @@ fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u
 /// not started yet are read from the API server.
 async fn find_claims(
     reader: &Reader,
-    stored: &Stored<'_>,
+    owner: &LiveCluster<'_>,
     brokers: &mut [fsm::Broker],
     replicas: u32,
 ) -> Result<(), ObserveError> {
     // A claim that a person has rescued may lack the labels, and must not count as lost.
-    let started = stored
+    let started = owner
         .stateful_set
         .as_ref()
-        .filter(|_| stored.rebuild == fsm::rebuild::Stage::Off)
+        .filter(|_| owner.rebuild == fsm::rebuild::Stage::Off)
         .map_or(0, |set| set.replicas);
     let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
     for broker in brokers
@@ -84,7 +85,7 @@ async fn find_claims(
         .filter(is_to_start)
         .filter(|broker| broker.claim.is_none())
     {
-        broker.claim = unwatched_claim(reader, stored.key, broker.ordinal).await?;
+        broker.claim = unwatched_claim(reader, owner.key, broker.ordinal).await?;
     }
     Ok(())
 }
@@ -92,7 +93,7 @@ async fn find_claims(
 /// Reads volume usage from the kubelets, if permitted. `needed`: automatic expansion is enabled.
 async fn measure_volumes(
     observer: &Observer,
-    stored: &Stored<'_>,
+    owner: &LiveCluster<'_>,
     brokers: &mut [fsm::Broker],
     needed: bool,
     now: DateTime<Utc>,
@@ -112,7 +113,7 @@ async fn measure_volumes(
         return;
     };
     join_all(brokers.iter_mut().map(|broker| async {
-        let pod = broker_pod(&observer.caches, stored.key, broker.ordinal);
+        let pod = broker_pod(&observer.caches, owner.key, broker.ordinal);
         if let Some(claim) = broker.claim.as_mut().filter(|claim| claim.bound) {
             claim.usage = kubelets.usage(&claim.name, pod.as_deref(), now).await;
         }
@@ -146,7 +147,7 @@ fn fit_to_replicas(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
 }
 
 /// Reads a volume claim that is not cached because it lacks the operator's labels.
-pub(super) async fn unwatched_claim(
+pub(crate) async fn unwatched_claim(
     reader: &Reader,
     cluster: ObjectKey<'_>,
     ordinal: u32,
@@ -159,7 +160,7 @@ pub(super) async fn unwatched_claim(
 }
 
 /// Returns the brokers whose claim shows no sign of a resizer.
-pub(super) fn without_resizer(
+pub(crate) fn without_resizer(
     caches: &Caches,
     cluster: ObjectKey<'_>,
     brokers: &[fsm::Broker],

@@ -1,6 +1,5 @@
 //! Renders the desired Kubernetes objects of an accepted spec. Does no I/O.
 
-mod generation;
 mod input;
 mod objects;
 mod pod;
@@ -8,10 +7,10 @@ pub(crate) mod proxy;
 pub(crate) mod restore;
 pub(crate) mod trimmer;
 
-pub use generation::Generation;
 pub use input::{Input, Material};
 pub(crate) use objects::cluster_with;
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
 pub(crate) use pod::broker;
 pub(crate) use pod::run_without_clients;
 pub use pod::{NOTES, template};
+pub use rivven_fsm::change::Generation;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use rivven_fsm::change::Generation;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
-use super::generation::Generation;
 use super::input::Input;
 use super::pod;
+use crate::annotations::{self, Annotations};
 use crate::api::{ExternalAccessSpec, IngressSpec};
 use crate::k8s::metadata::{self, annotate};
 use crate::k8s::network;
@@ -110,10 +111,10 @@ fn config_map(input: &Input<'_>) -> Value {
     }
     let mut metadata = metadata(input, &names::config_map(input.name));
     if input.spec.is_monitored() {
-        metadata["annotations"][names::UNWATCHED] = json!(Object::ServiceMonitor.kind());
+        metadata["annotations"].store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
     }
     if !by_broker {
-        metadata["annotations"][names::LOGINS] = json!(json!(auth).to_string());
+        metadata["annotations"].store(annotations::LOGINS, &json!(auth).to_string());
     }
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
 }
@@ -247,7 +248,7 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
         },
     });
     if !access.load_balancer_source_ranges.is_empty() {
-        service["metadata"]["annotations"][names::SOURCE_RANGES] = json!("spec");
+        service["metadata"]["annotations"].store(annotations::SOURCE_RANGES, "spec");
         service["spec"]["loadBalancerSourceRanges"] = json!(access.load_balancer_source_ranges);
     }
     service

@@ -8,11 +8,12 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use rivven_fsm::change::{Feature, Generation};
 use serde_json::{Value, json};
 
-use super::generation::Generation;
 use super::input::Input;
 use super::proxy;
+use crate::annotations;
 use crate::api::AuthMechanism;
 use crate::api::common::reference;
 use crate::k8s::container::{self, Timing, port};
@@ -31,10 +32,10 @@ pub(super) const RULES_DIR: &str = "/etc/rivven-rbac";
 pub(super) const USERS_DIR: &str = "/etc/rivven-users";
 /// The template annotations that track inputs other than the spec. A change restarts the brokers.
 pub const NOTES: [&str; 4] = [
-    names::RESTARTED_AT,
-    names::CERTIFICATE_HASH,
-    names::RULES,
-    names::USERS,
+    annotations::RESTARTED_AT.key,
+    annotations::CERTIFICATE_HASH.key,
+    annotations::RULES.key,
+    annotations::USERS.key,
 ];
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
@@ -71,15 +72,15 @@ pub(crate) fn broker(generation: Generation, input: &Input<'_>) -> Template {
         pod.mount(TLS_DIR, volume::private_secret("tls", &secret, Some(only)));
     }
     if let Some(value) = input.restarted_at {
-        pod.annotate(names::RESTARTED_AT, value);
+        pod.annotate(annotations::RESTARTED_AT, value);
     }
     if let Some(certificate) = input.certificate.filter(|_| input.broker_serves_tls()) {
-        pod.annotate(names::CERTIFICATE_HASH, &certificate.hash);
+        pod.annotate(annotations::CERTIFICATE_HASH, &certificate.hash);
     }
     if !input.proxy_checks_logins() {
         add_auth(&mut pod, generation, input);
     }
-    if generation >= Generation::KILL_SAFE && !input.capabilities.crash_safe_records {
+    if generation.has(Feature::SkipsReplay) && !input.capabilities.crash_safe_records {
         skip_replay(&mut pod);
     }
     pod
@@ -124,7 +125,7 @@ fn add_auth(pod: &mut Template, generation: Generation, input: &Input<'_>) {
     if let Some(rules) = spec.rules() {
         pod.mount(RULES_DIR, volume::config_map("rbac", rules, None));
         if let Some(hash) = input.rules.get(rules) {
-            pod.annotate(names::RULES, hash);
+            pod.annotate(annotations::RULES, hash);
         }
     }
     if let Some(secret) = spec.users() {
@@ -132,13 +133,13 @@ fn add_auth(pod: &mut Template, generation: Generation, input: &Input<'_>) {
         let only = Some(volume::items(&[names::USERS_KEY]));
         pod.mount(USERS_DIR, volume::private_secret("users", secret, only));
         if let Some(hash) = input.rules.get(&names::users_file(secret)) {
-            pod.annotate(names::USERS, hash);
+            pod.annotate(annotations::USERS, hash);
         }
     }
     // Brokers do not treat a certificate as a login (per the 0.0.22 source). TLS already rejects
     // clients without one, so no further login is required.
     let by_certificate = spec.auth.enabled && spec.auth.mechanism == Some(AuthMechanism::Mtls);
-    if generation >= Generation::APART && by_certificate {
+    if generation.has(Feature::KeepsApart) && by_certificate {
         pod.add_env("RIVVEN_NO_REQUIRE_AUTH", "true");
     }
 }
@@ -150,8 +151,8 @@ fn add_auth(pod: &mut Template, generation: Generation, input: &Input<'_>) {
 /// The directory has its own mount, so that the kubelet creates it with the volume's permissions.
 /// The container runtime would create it owned by root, and the broker could not write there.
 fn skip_replay(pod: &mut Template) {
-    pod.annotate(names::REPLAYED, &u64::MAX.to_string());
-    let replayed = volume::annotation("replayed", names::REPLAYED, "lsn");
+    pod.annotate(annotations::REPLAYED, &u64::MAX);
+    let replayed = volume::annotation("replayed", annotations::REPLAYED.key, "lsn");
     let directory = VolumeMount {
         sub_path: Some("wal".into()),
         ..volume::mount("data", &format!("{DATA_DIR}/wal"))
@@ -167,7 +168,7 @@ fn skip_replay(pod: &mut Template) {
 
 fn spread(generation: Generation, input: &Input<'_>) -> Vec<TopologySpreadConstraint> {
     let constraints = &input.spec.topology_spread_constraints;
-    if generation < Generation::APART {
+    if !generation.has(Feature::KeepsApart) {
         return constraints.clone();
     }
     pod_spec::spread(constraints, &names::selector(input.name))
@@ -176,7 +177,7 @@ fn spread(generation: Generation, input: &Input<'_>) -> Vec<TopologySpreadConstr
 /// A spec that sets only node affinity or pod affinity keeps the default anti-affinity.
 fn affinity(generation: Generation, input: &Input<'_>) -> Affinity {
     let mut affinity = input.spec.affinity.clone().unwrap_or_default();
-    if input.spec.affinity.is_none() || generation >= Generation::APART {
+    if input.spec.affinity.is_none() || generation.has(Feature::KeepsApart) {
         affinity
             .pod_anti_affinity
             .get_or_insert_with(|| anti_affinity(input));

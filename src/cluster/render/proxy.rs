@@ -2,11 +2,11 @@
 //! ports, and the broker listens on loopback only.
 
 use k8s_openapi::api::core::v1::{Container, Probe, ResourceRequirements, VolumeMount};
-use serde_json::json;
+use rivven_fsm::change::{Feature, Generation};
 
-use super::generation::Generation;
 use super::input::Input;
-use crate::api::RivvenClusterSpec;
+use crate::annotations;
+use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::k8s::container::{self, Timing, amounts, has_cpu_limit, http_get, is_guaranteed, port};
 use crate::k8s::pod_spec::{Template, push};
 use crate::k8s::volume;
@@ -37,7 +37,7 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     if tls.enabled {
         let secret = tls.cert_secret_name.as_deref().unwrap_or_default();
         volumes.push((CERTIFICATE_DIR, volume::private_secret("tls", secret, None)));
-        pod.annotate(names::TLS_PROXY, &json!(tls).to_string());
+        pod.annotate(TlsSpec::OF_PROXY, &tls);
     }
     volumes.push((STATE_DIR, volume::in_memory("tls-state")));
     if input.proxy_checks_logins() {
@@ -47,13 +47,13 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
         volumes.push((ACCESS_DIR, volume::private_secret("access", &secret, only)));
         args.push(format!("--access={ACCESS_DIR}/{}", names::ACCESS_KEY));
         push(&mut proxy.env, input.token_variable());
-        pod.annotate(names::LOGINS, "true");
+        pod.annotate(annotations::LOGINS, "true");
     }
     if has_workarounds(generation, input) {
-        pod.annotate(names::WORKAROUNDS, "true");
+        pod.annotate(annotations::WORKAROUNDS, &true);
         // Its journal of aborted transactions must live as long as their records. No topic begins with a dot.
         let mut data_dir = DATA_DIR.to_owned();
-        if generation >= Generation::LAUNCHED {
+        if generation.has(Feature::Launcher) {
             // It looks for the folders of topics beside its own.
             push(
                 &mut proxy.volume_mounts,
@@ -76,7 +76,7 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     }
     if sidecars.is_some_and(|it| it.proxy_enforces_max_message_bytes) {
         args.push("--enforce-max-message-bytes".into());
-        pod.annotate(names::MESSAGE_LIMITS, "true");
+        pod.annotate(annotations::MESSAGE_LIMITS, &true);
     }
     if let Some(secret) = &tls.client_ca_secret_name {
         // The Secret of a CA often holds its private key too.
@@ -118,7 +118,7 @@ pub(crate) fn request_by_default(spec: &mut RivvenClusterSpec) {
 }
 
 fn has_workarounds(generation: Generation, input: &Input<'_>) -> bool {
-    generation >= Generation::PROTECTED && input.spec.proxy_can_protect(input.capabilities)
+    generation.has(Feature::Workarounds) && input.spec.proxy_can_protect(input.capabilities)
 }
 
 fn arguments(generation: Generation, input: &Input<'_>) -> Vec<String> {
@@ -137,7 +137,7 @@ fn arguments(generation: Generation, input: &Input<'_>) -> Vec<String> {
         "--max-connections-per-ip={}",
         spec.config.max_connections_per_ip
     ));
-    let is_due = generation >= Generation::INSPECTED || spec.requests_proxy();
+    let is_due = generation.has(Feature::ProducerIds) || spec.requests_proxy();
     if is_due && spec.proxy_can_inspect(input.capabilities) || has_workarounds(generation, input) {
         all.extend([
             "--inspect".to_owned(),

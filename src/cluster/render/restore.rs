@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::input::Input;
 use super::pod;
+use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
 use crate::api::quantity::bytes;
 use crate::k8s::metadata;
@@ -30,7 +31,7 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
         "name": names::claim(input.name, 0),
         "namespace": input.namespace,
         "labels": template["metadata"]["labels"],
-        "annotations": { names::RESTORING: purpose },
+        "annotations": annotations::RESTORING.patch(Some(purpose)),
     });
     let annotations = template["metadata"]["annotations"].as_object();
     for (key, value) in annotations.into_iter().flatten() {
@@ -48,7 +49,7 @@ pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
 pub(crate) fn growing_volume(input: &Input<'_>, set: &Value, purpose: &str, size: u64) -> Value {
     let mut claim = volume(input, set, purpose);
     if bytes(&input.spec.storage.size) < Some(size) {
-        claim["metadata"]["annotations"][names::GROWS_TO] = json!(size.to_string());
+        claim["metadata"]["annotations"].store(annotations::GROWS_TO, &size);
     }
     claim
 }
@@ -81,10 +82,10 @@ pub(crate) fn job_at(
     };
     let labels = names::restore_labels(input.name);
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
-    metadata["annotations"][names::SOURCE] = json!(metadata::hash(&[
-        fingerprint(from, set).as_bytes(),
-        claim.as_bytes()
-    ]));
+    metadata["annotations"].store(
+        annotations::SOURCE,
+        &metadata::hash(&[fingerprint(from, set).as_bytes(), claim.as_bytes()]),
+    );
 
     let broker = PodSpec::deserialize(&set["spec"]["template"]["spec"]).unwrap_or_default();
     let mut options = vec![

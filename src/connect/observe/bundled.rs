@@ -3,6 +3,7 @@
 use rivven_fsm::connect::is_bundled_by_default;
 
 use super::workers::Existing;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::api::connect::BUNDLED;
 use crate::connect::render::translate::{RELEASED_IMAGE, needs_shipped};
@@ -23,7 +24,7 @@ pub(super) fn resolve(
         let name = names::connect_config(key.name);
         let map = observer.caches.json("ConfigMap", key.namespace, &name)?;
         let annotations = &map["metadata"]["annotations"];
-        (!is_foreign(&map, key.uid)).then(|| annotations[names::BUNDLED_WORKER].is_string())
+        (!is_foreign(&map, key.uid)).then(|| annotations.has(annotations::BUNDLED_WORKER))
     };
     let by_default =
         || is_bundled_by_default(recorded(), existing.are_bundled(), needs_shipped(spec));

@@ -43,6 +43,7 @@ use self::workers::{Existing, cached_workers, live_workers, may_run, observe_wor
 use super::render::login::{FORWARDER_ADDRESS, Login, PASSWORD_KEY};
 use super::render::translate::{self, Translated};
 use super::render::{self};
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::broker::{Brokers, connector_stats};
 use crate::k8s::caches::Caches;
@@ -390,7 +391,7 @@ async fn render_connect(
         spec,
         restarted_at: connect
             .annotations()
-            .get(names::RESTARTED_AT)
+            .load(annotations::RESTARTED_AT)
             .map(String::as_str),
         runs: &view.observation.placement.runs,
         files: &files,
@@ -442,7 +443,7 @@ fn is_accepted(observed: &fsm::Observation) -> bool {
 fn templates(desired: &BTreeMap<Object, Value>) -> BTreeMap<u32, String> {
     let hash = |value: &Value| {
         let annotations = value.pointer("/spec/template/metadata/annotations")?;
-        annotations[names::TEMPLATE].as_str().map(str::to_owned)
+        annotations.load(annotations::TEMPLATE).cloned()
     };
     let of = |(object, value): (&Object, &Value)| match object {
         Object::Worker(index) => Some((*index, hash(value)?)),

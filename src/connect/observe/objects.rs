@@ -6,8 +6,9 @@ use serde_json::Value;
 
 use super::secrets::compare_worker_secret;
 use super::view::ConnectView;
+use crate::annotations::{self, Annotations};
 use crate::k8s::caches::Caches;
-use crate::k8s::compare::{DESIRED_HASH, hash};
+use crate::k8s::compare::hash;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, ownership};
@@ -157,7 +158,8 @@ fn job_presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
     let Some(live) = live else {
         return Presence::Missing;
     };
-    let same_hash = live["metadata"]["annotations"][DESIRED_HASH] == hash(desired);
+    let same_hash =
+        live["metadata"]["annotations"].load(annotations::DESIRED_HASH) == Some(&hash(desired));
     match ownership(live, uid) {
         Presence::Current if !same_hash => Presence::Drifted,
         other => other,

@@ -1,20 +1,21 @@
-//! Chooses the settings of the workers' pods: the requested ones, or the last ones that ran.
+//! Answers the questions of `rivven_fsm::change` about the settings of the workers' pods, and records its choice.
 
 use chrono::{DateTime, SubsecRound, Utc};
 use kube::ResourceExt;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::cluster::pod_check::{DryRun, PodCheck};
+use rivven_fsm::Cause;
+use rivven_fsm::change::{self, Answers, Ask, Choice, Facts, Halt, History, Workload};
+use rivven_fsm::cluster::{Admission, Presence};
 use rivven_fsm::connect::Object;
 use rivven_fsm::connect::rollout::{Progress, progress};
-use rivven_fsm::{Cause, Reason};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::transport;
 use super::view::ConnectView;
 use super::workers::Existing;
-use crate::api::{RivvenConnect, RivvenConnectSpec, TlsSpec};
-use crate::connect::render::bare_template;
+use crate::annotations::{self, Annotation, Annotations, Json};
+use crate::api::{RivvenConnect, TlsSpec};
+use crate::connect::resolve::{Revision, Settings, WorkerPods, settings, with_settings};
 use crate::k8s::caches::Caches;
 use crate::k8s::jobs::compare_job;
 use crate::k8s::key::ObjectKey;
@@ -27,37 +28,7 @@ use crate::shared::pod_check::{self, Change};
 /// Larger settings are not recorded, because all annotations of an object share 256 KiB.
 const MAX_RECORD_BYTES: usize = 64 << 10;
 
-/// The fields of a spec that can keep a pod from being created, scheduled or started.
-type Settings = Map<String, Value>;
-
-fn settings(spec: &RivvenConnectSpec) -> Settings {
-    let settings = json!({
-        "affinity": spec.affinity,
-        "env": spec.env,
-        "image": spec.image,
-        "imagePullPolicy": spec.image_pull_policy,
-        "imagePullSecrets": spec.image_pull_secrets,
-        "nodeSelector": spec.node_selector,
-        "podAnnotations": spec.pod_annotations,
-        "podLabels": spec.pod_labels,
-        "priorityClassName": spec.priority_class_name,
-        "resources": spec.resources,
-        "securityContext": spec.security_context,
-        "serviceAccountName": spec.service_account_name,
-        "tolerations": spec.tolerations,
-        "topologySpreadConstraints": spec.topology_spread_constraints,
-        "version": spec.version,
-    });
-    settings.as_object().cloned().unwrap_or_default()
-}
-
-fn with_settings(spec: &RivvenConnectSpec, settings: &Settings) -> Option<RivvenConnectSpec> {
-    let mut spec = json!(spec);
-    spec.as_object_mut()?.extend(settings.clone());
-    serde_json::from_value(spec).ok()
-}
-
-/// The annotation [`names::ROLLOUT`].
+/// The annotation `rivven.io/rollout`.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     /// The last settings with which the container of every worker has started.
@@ -69,6 +40,8 @@ struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tls: Option<TlsSpec>,
 }
+
+const RECORD: Annotation<Json<Record>> = annotations::ROLLOUT.holding();
 
 /// Other settings that have passed their check.
 #[derive(Serialize, Deserialize)]
@@ -82,10 +55,11 @@ struct Attempt {
 }
 
 #[derive(Default)]
-pub(super) struct Chosen {
+pub(super) struct SettingsInForce {
     /// The connect with the proven settings, if the requested ones are not in force.
     pub(super) fallback: Option<Box<RivvenConnect>>,
     refusal: Option<Cause>,
+    can_roll_back: bool,
     /// Why the requested `tls` is not in force.
     transport: Option<String>,
     record: Record,
@@ -99,20 +73,16 @@ pub(super) async fn choose(
     existing: &Existing,
     config_map: Option<&Value>,
     now: DateTime<Utc>,
-) -> Chosen {
-    let text = config_map.and_then(|map| map["metadata"]["annotations"][names::ROLLOUT].as_str());
-    let record: Record = text
-        .and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default();
-    let requested = settings(&connect.spec);
-    let restarted = connect.annotations().get(names::RESTARTED_AT);
-    let hash = compare::hash(&json!([requested, restarted]));
-    let mut chosen = Chosen::default();
-    chosen.record.proven = record.proven;
+) -> SettingsInForce {
+    let record = config_map.and_then(|map| map["metadata"]["annotations"].load(RECORD));
+    let record = record.unwrap_or_default();
+    let mut chosen = SettingsInForce::default();
     chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
+    chosen.record.proven = record.proven;
+    let requested = Revision::of(&connect.spec);
     // Settings that this installation no longer allows are nothing to return to.
     let proven = (chosen.record.proven.as_ref())
-        .filter(|proven| **proven != requested)
+        .filter(|proven| **proven != requested.settings)
         .and_then(|proven| with_settings(&connect.spec, proven))
         .filter(|proven| {
             observer
@@ -121,76 +91,139 @@ pub(super) async fn choose(
                 .refused_of_connect(proven)
                 .is_empty()
         });
-    let Some(proven) = proven else {
+    let (Some(proven), Some(recorded)) = (proven, &chosen.record.proven) else {
         return chosen;
     };
-    chosen.record.attempt = record.attempt.filter(|attempt| attempt.hash == hash);
-    if let Some(attempt) = &chosen.record.attempt {
-        let halted = attempt.halted.clone();
-        chosen.refusal = halted.map(|why| Cause::new(Reason::RolloutHalted, why));
-    } else {
-        if let Some(running) = existing
-            .any_pod()
-            .filter(|_| !pod_check::is_skipped(connect))
-        {
-            let (check, job) = check(observer, connect, &proven, &running).await;
-            (chosen.refusal, chosen.job) = (check.refusal(now), job);
-        }
-        chosen.record.attempt = chosen.refusal.is_none().then(|| Attempt {
-            hash,
-            since: now.trunc_subsecs(0),
-            halted: None,
+    let pods = WorkerPods {
+        key: ObjectKey::of(connect),
+        restarted_at: connect.annotations().load(annotations::RESTARTED_AT),
+        recorded,
+    };
+    let attempt = record
+        .attempt
+        .filter(|it| it.hash == pods.rollout_id(&requested));
+    let history = history(Revision::of(&proven), &requested, attempt.as_ref());
+    let running = existing.any_pod();
+    let mut facts = Facts::default();
+    facts.now = now;
+    facts.lacks_pod = running.is_none() && attempt.is_some() && connect.spec.replicas > 0;
+    facts.checks_nothing = running.is_none() || pod_check::is_skipped(connect);
+    let (choice, job) = answer(
+        observer,
+        &pods,
+        &history,
+        &requested,
+        &facts,
+        running.as_deref(),
+    )
+    .await;
+
+    chosen.job = job;
+    chosen.can_roll_back = choice.can_roll_back;
+    chosen.refusal = choice.admission.refusals().first().cloned();
+    if choice.admission == Admission::Accepted || choice.halt.is_some() {
+        chosen.record.attempt = Some(Attempt {
+            hash: choice.rollout_id,
+            since: attempt.map_or(now.trunc_subsecs(0), |it| it.since),
+            halted: choice.halt.map(|it| it.message),
         });
     }
-    chosen.fallback = chosen.refusal.as_ref().map(|_| {
-        Box::new(RivvenConnect {
-            spec: proven,
+    if let Some(in_force) = choice.in_force.filter(|it| *it != requested) {
+        let spec = in_force.spec.clone();
+        chosen.fallback = Some(Box::new(RivvenConnect {
+            spec,
             ..connect.clone()
-        })
-    });
+        }));
+    }
     chosen
 }
 
-/// Returns how far the check of the requested settings is, and the Job that it needs.
-async fn check(
+/// The record has no accepted settings: those of an `attempt` are, until it is halted.
+fn history<'a>(
+    proven: Revision<'a>,
+    requested: &Revision<'a>,
+    attempt: Option<&Attempt>,
+) -> History<Revision<'a>> {
+    let mut history = History::default();
+    history.halt = attempt.and_then(|it| {
+        Some(Halt {
+            template: it.hash.clone(),
+            revision: String::new(),
+            broker: 0,
+            message: it.halted.clone()?,
+        })
+    });
+    let is_tried = attempt.is_some() && history.halt.is_none();
+    history.accepted = Some(if is_tried { requested } else { &proven }.clone());
+    history.proven = Some(proven);
+    history
+}
+
+/// Answers until there is a choice. Also returns the Job of the checks.
+async fn answer<'a>(
     observer: &Observer,
-    connect: &RivvenConnect,
-    proven: &RivvenConnectSpec,
-    running: &str,
-) -> (PodCheck, Option<Value>) {
-    let (key, spec) = (ObjectKey::of(connect), &connect.spec);
-    let (before, after) = (bare_template(key, proven), bare_template(key, spec));
-    let name = names::worker(key.name, 0);
-    let workload = observer.caches.json("Deployment", key.namespace, &name);
-    let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
-    let pod = dry_run::pod_of(&workload, &json!(after));
-    let mut check = PodCheck::default();
-    check.fields = pod_check::changed_fields(&json!(settings(proven)), &json!(settings(spec)));
-    check.dry_run = dry_run::admit(&observer.reader, key.namespace, &pod, Some(running)).await;
-    let change = Change {
-        before: &before,
-        after: &after,
-    };
-    if check.dry_run != DryRun::Passed || !change.needs_job() {
-        return (check, None);
+    pods: &WorkerPods<'a>,
+    history: &History<Revision<'a>>,
+    requested: &Revision<'a>,
+    facts: &Facts<'_>,
+    running: Option<&str>,
+) -> (Choice<Revision<'a>>, Option<Value>) {
+    let key = pods.key;
+    let mut job = None;
+    let mut answers = Answers::default();
+    loop {
+        match change::choose(pods, history, requested, facts, &answers) {
+            Ok(choice) => return (choice, job),
+            Err(Ask::DryRun(revision)) => {
+                let name = names::worker(key.name, 0);
+                let workload = observer.caches.json("Deployment", key.namespace, &name);
+                let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
+                let pod = dry_run::pod_of(&workload, &json!(pods.template(&revision)));
+                let answer = dry_run::admit(&observer.reader, key.namespace, &pod, running).await;
+                answers.dry_runs.push((revision, answer));
+            }
+            Err(Ask::References(revision)) => {
+                let lacks = pod_check::lacks_reference(
+                    &observer.reader,
+                    key.namespace,
+                    &revision.spec.env,
+                    Vec::new(),
+                );
+                answers.lacks_reference = Some(lacks.await);
+            }
+            Err(Ask::Job { before, after, .. }) => {
+                job = check_job(pods, &before, &after);
+                let live = live_job(observer, key);
+                answers.job =
+                    Some(pod_check::progress(observer, key, &mut job, live.as_ref()).await);
+            }
+            Err(_) => unreachable!("a check that a connect cannot make"),
+        }
     }
+}
+
+fn check_job<'a>(
+    pods: &WorkerPods<'a>,
+    before: &Revision<'a>,
+    after: &Revision<'a>,
+) -> Option<Value> {
+    let key = pods.key;
+    let change = Change {
+        before: &pods.template(before),
+        after: &pods.template(after),
+    };
     let owner = Owner {
         kind: "RivvenConnect",
         name: key.name,
         namespace: key.namespace,
         uid: key.uid,
-        inherited: &spec.inherited_metadata,
+        inherited: &after.spec.inherited_metadata,
     };
-    let mut job = Some(change.job(
-        &owner,
-        &names::connect_check(key.name),
-        &names::connect_check_labels(key.name),
-        &names::connect_selector(key.name),
-    ));
-    let live = live_job(observer, key);
-    let progress = pod_check::progress(observer, key, &mut job, live.as_ref()).await;
-    check.job = progress.map(|(progress, _)| progress);
-    (check, job)
+    let labels = names::connect_check_labels(key.name);
+    let beside = names::connect_selector(key.name);
+    change
+        .needs_job()
+        .then(|| change.job(&owner, &names::connect_check(key.name), &labels, &beside))
 }
 
 fn live_job(observer: &Observer, key: ObjectKey<'_>) -> Option<Value> {
@@ -198,7 +231,7 @@ fn live_job(observer: &Observer, key: ObjectKey<'_>) -> Option<Value> {
     observer.caches.json("Job", key.namespace, &name)
 }
 
-impl Chosen {
+impl SettingsInForce {
     pub(super) fn follow_broker(&mut self, caches: &Caches, connect: &RivvenConnect) {
         if let Some((tls, why)) = transport::instead(caches, connect, self.record.tls.as_ref()) {
             self.fallback
@@ -226,7 +259,8 @@ impl Chosen {
         view.desired
             .extend(self.job.take().map(|job| (Object::CheckJob, job)));
         if self.refusal.is_none() {
-            self.record.update(settings(&connect.spec), view, now);
+            self.record
+                .update(settings(&connect.spec), view, self.can_roll_back, now);
         }
         view.findings.rollout.refusal = self.refusal;
         view.findings.rollout.pending_tls = self.transport;
@@ -234,9 +268,9 @@ impl Chosen {
         let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
             return;
         };
-        let text = json!(self.record).to_string();
-        if self.record.proven.is_some() && text.len() <= MAX_RECORD_BYTES {
-            desired["metadata"]["annotations"][names::ROLLOUT] = json!(text);
+        if self.record.proven.is_some() && json!(self.record).to_string().len() <= MAX_RECORD_BYTES
+        {
+            desired["metadata"]["annotations"].store(RECORD, &self.record);
         }
         // The comparison did not have the record yet.
         let live = view.live.get(&Object::ConfigMap);
@@ -257,7 +291,13 @@ impl Chosen {
 
 impl Record {
     /// Records what became of the `requested` settings, which are in force.
-    fn update(&mut self, requested: Settings, view: &ConnectView, now: DateTime<Utc>) {
+    fn update(
+        &mut self,
+        requested: Settings,
+        view: &ConnectView,
+        can_roll_back: bool,
+        now: DateTime<Utc>,
+    ) {
         let proven = self.proven.as_ref();
         let fields = pod_check::changed_fields(&json!(proven), &json!(requested));
         let new_image = proven.is_some() && fields.iter().any(|f| f == "image" || f == "version");
@@ -267,7 +307,7 @@ impl Record {
             &mut self.attempt,
         ) {
             (Progress::Started, _) => (self.proven, self.attempt) = (Some(requested), None),
-            (Progress::Failed(why), Some(attempt)) => {
+            (Progress::Failed(why), Some(attempt)) if can_roll_back => {
                 let fields = fields.join(", ");
                 attempt.halted = Some(format!("{fields}: the rollout was halted: {why}"));
             }

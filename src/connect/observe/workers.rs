@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::secrets::clear_output;
 use super::view::source_id;
+use crate::annotations::{self, Annotations};
 use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::broker::Brokers;
@@ -292,11 +293,9 @@ pub(super) fn may_run(existing: &Existing, config_map: Option<&Value>) -> Runs {
             .or_default()
             .extend(pods.iter().flat_map(|pod| runs_of(pod.annotations())));
     }
-    let text = config_map.and_then(|map| map["metadata"]["annotations"][names::PLACEMENT].as_str());
-    let recorded: BTreeMap<String, Vec<String>> = text
-        .and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default();
-    for (index, connectors) in recorded {
+    let recorded =
+        config_map.and_then(|map| map["metadata"]["annotations"].load(annotations::PLACEMENT));
+    for (index, connectors) in recorded.unwrap_or_default() {
         if let Ok(index) = index.parse() {
             may.entry(index)
                 .or_default()
@@ -317,7 +316,7 @@ pub(super) fn running(existing: &Existing) -> Runs {
 
 pub(super) fn runs_of(annotations: &BTreeMap<String, String>) -> BTreeSet<Connector> {
     let text = annotations
-        .get(names::CONNECTORS)
+        .load(annotations::CONNECTORS)
         .map_or("", String::as_str);
     text.split(',').filter_map(Connector::parse).collect()
 }
@@ -337,9 +336,10 @@ fn deployed<K: Resource>(
             deleting: object.meta().deletion_timestamp.is_some(),
             refused: None,
         },
-        template: annotations.and_then(|annotations| annotations.get(names::TEMPLATE).cloned()),
-        source: object.annotations().get(names::SOURCE).cloned(),
-        is_bundled: annotations.is_some_and(|all| all.contains_key(names::BUNDLED_WORKER)),
+        template: annotations
+            .and_then(|annotations| annotations.load(annotations::TEMPLATE).cloned()),
+        source: object.annotations().load(annotations::SOURCE).cloned(),
+        is_bundled: annotations.is_some_and(|all| all.has(annotations::BUNDLED_WORKER)),
         succeeded: false,
     }
 }
@@ -378,8 +378,9 @@ fn job(found: &Job) -> Deployed {
 /// Returns true if the secrets of a pod can be redacted from its output: it has none, or it has
 /// those that were just read, which only a match with the `desired` template hash proves.
 fn can_redact(pod: &Pod, desired: Option<&String>) -> bool {
-    let of = |key| pod.annotations().get(key);
-    of(names::SECRETS).is_none() || (desired.is_some() && of(names::TEMPLATE) == desired)
+    let of = |it| pod.annotations().load(it);
+    of(annotations::SECRETS).is_none()
+        || (desired.is_some() && of(annotations::TEMPLATE) == desired)
 }
 
 pub(super) fn worker_pod(pod: &Pod, desired: Option<&str>) -> fsm::WorkerPod {
@@ -387,7 +388,11 @@ pub(super) fn worker_pod(pod: &Pod, desired: Option<&str>) -> fsm::WorkerPod {
         name: pod.name_any(),
         runs: runs_of(pod.annotations()),
         current: desired.is_some()
-            && pod.annotations().get(names::TEMPLATE).map(String::as_str) == desired,
+            && pod
+                .annotations()
+                .load(annotations::TEMPLATE)
+                .map(String::as_str)
+                == desired,
         pod: pod::facts(pod),
     }
 }

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use rivven_fsm::connect::is_job;
 
 use super::input::TLS_DIR;
+use crate::annotations;
 use crate::k8s::container::{self, amounts, has_cpu_limit};
 use crate::k8s::pod_spec::{LOGIN_DIR, Template, push};
 use crate::k8s::volume;
@@ -50,7 +51,7 @@ impl Login {
         } else {
             pod.add_login(&self.username, volume);
         }
-        pod.annotate(names::TEMPLATE, &pod.hash());
+        pod.annotate(annotations::TEMPLATE, &pod.hash());
     }
 
     fn forwarder(

@@ -19,6 +19,7 @@ use self::input::{TLS_DIR, ports};
 pub(super) use self::pod::start_over_command;
 use self::text::Node;
 use self::translate::Translated;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnectSpec;
 use crate::api::connect::bundled_image;
 use crate::api::connectors::SourceConnector;
@@ -194,9 +195,9 @@ fn unwatched(object: Object) -> Option<String> {
 
 /// Returns the unwatched objects that a connect's ConfigMap records as created.
 pub fn noted(config_map: &Value) -> BTreeSet<Object> {
-    let text = config_map["metadata"]["annotations"][names::UNWATCHED]
-        .as_str()
-        .unwrap_or_default();
+    let text = config_map["metadata"]["annotations"]
+        .load(annotations::UNWATCHED)
+        .map_or("", String::as_str);
     let object = |noted: &str| match noted.parse() {
         Ok(index) => Some(Object::Secret(index)),
         Err(_) => (noted == Object::ServiceMonitor.kind()).then_some(Object::ServiceMonitor),
@@ -230,13 +231,13 @@ fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
             )
         })
         .collect();
-    metadata["annotations"][names::PLACEMENT] = json!(json!(placement).to_string());
+    metadata["annotations"].store(annotations::PLACEMENT, &placement);
     if bundled_image(&input.spec.image).is_some() {
-        metadata["annotations"][names::BUNDLED_WORKER] = json!("true");
+        metadata["annotations"].store(annotations::BUNDLED_WORKER, &true);
     }
     if !unwatched.is_empty() {
         let all: Vec<&str> = unwatched.iter().map(String::as_str).collect();
-        metadata["annotations"][names::UNWATCHED] = json!(all.join(","));
+        metadata["annotations"].store(annotations::UNWATCHED, &all.join(","));
     }
     let files: BTreeMap<String, &str> = input
         .files
@@ -361,7 +362,7 @@ fn job(input: &Input<'_>, index: u32, pod: &Template) -> Value {
                 .any(|id| id.role == Role::Source && id.name == source.name)
         })
     });
-    metadata["annotations"][names::SOURCE] = json!(source.map(source_hash));
+    metadata["annotations"].set_text(annotations::SOURCE.key, source.map(source_hash));
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",

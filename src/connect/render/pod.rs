@@ -6,6 +6,7 @@ use rivven_fsm::connect::{Role, is_job};
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
 use super::webhook;
+use crate::annotations::{self, Annotations};
 use crate::api::common::reference;
 use crate::api::connect::bundled_image;
 use crate::k8s::container::{self, Timing};
@@ -63,17 +64,17 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Template {
         pod.mount(TLS_DIR, certificate);
     }
     if let Some(hash) = input.secrets.get(&index) {
-        pod.annotate(names::SECRETS, hash);
+        pod.annotate(annotations::SECRETS, hash);
     }
     if let Some(value) = input.restarted_at {
-        pod.annotate(names::RESTARTED_AT, value);
+        pod.annotate(annotations::RESTARTED_AT, value);
     }
     if let Some(image) = bundled_image(&spec.image) {
         pod.main.image = Some(image.into());
         pod.main.command = Some(vec![WORKER.into()]);
-        pod.annotate(names::BUNDLED_WORKER, "true");
+        pod.annotate(annotations::BUNDLED_WORKER, &true);
     }
-    pod.annotate(names::TEMPLATE, &pod.hash());
+    pod.annotate(annotations::TEMPLATE, &pod.hash());
     pod
 }
 
@@ -85,7 +86,7 @@ fn pod_metadata(input: &Input<'_>, index: u32) -> ObjectMeta {
     let runs = input.runs.get(&index).into_iter().flatten();
     let runs: Vec<String> = runs.map(ToString::to_string).collect();
     let mut annotations = metadata::of_pods(&inherited.annotations, &spec.pod_annotations);
-    annotations.insert(names::CONNECTORS.to_owned(), runs.join(","));
+    annotations.store(annotations::CONNECTORS, &runs.join(","));
     ObjectMeta {
         labels: Some(labels),
         annotations: Some(annotations),

@@ -185,7 +185,7 @@ mod tests {
             "metadata": {
                 "namespace": namespace, "name": cluster, "resourceVersion": "7",
                 "creationTimestamp": "2026-01-02T03:04:05Z",
-                "labels": { names::CLUSTER: cluster }, "annotations": { names::USERS: "hash" },
+                "labels": { names::CLUSTER: cluster }, "annotations": { "rivven.io/users-hash": "hash" },
             },
             "status": { "podIP": "10.0.0.1" },
         }))

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::error::{StepError, StepResult};
 use super::executor::Executor;
+use crate::annotations::{Annotation, Encoding};
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::key::Namespaced;
 use crate::k8s::{remembered, written};
@@ -15,16 +16,16 @@ use crate::names;
 
 impl Executor {
     /// Sets an annotation, with the object's uid as a precondition.
-    pub(crate) async fn annotate<K: Namespaced>(
+    pub(crate) async fn annotate<K: Namespaced, E: Encoding<Stored: Sync>>(
         &self,
         object: &mut K,
-        name: &str,
-        value: &str,
+        annotation: Annotation<E>,
+        value: &E::Stored,
     ) -> Result<(), StepError> {
         let uid = object.uid();
         self.write_metadata(
             object,
-            json!({ "uid": uid, "annotations": { name: value } }),
+            json!({ "uid": uid, "annotations": annotation.patch(Some(value)) }),
         )
         .await
     }

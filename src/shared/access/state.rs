@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
+use crate::annotations::{self, Annotations};
 use crate::api::security::AuthSpec;
 use crate::broker::{BrokerAddress, Login, proxy_status};
 use crate::k8s::caches::Caches;
@@ -30,7 +31,7 @@ pub(crate) const SEED_KEY: &str = "seed";
 pub(crate) fn accepted_auth(caches: &Caches, cluster: ObjectKey<'_>) -> Option<AuthSpec> {
     let name = names::config_map(cluster.name);
     let map = caches.config_maps.get(cluster.namespace, &name)?;
-    let auth = map.annotations().get(names::LOGINS)?;
+    let auth = map.annotations().load(annotations::LOGINS)?;
     is_controlled(&map.metadata, cluster.uid).then(|| serde_json::from_str(auth).ok())?
 }
 
@@ -41,7 +42,7 @@ pub(crate) fn needs_login(caches: &Caches, cluster: ObjectKey<'_>) -> bool {
         .pods
         .get(cluster.namespace, &names::pod(cluster.name, 0))
     {
-        Some(pod) => pod.annotations().contains_key(names::LOGINS),
+        Some(pod) => pod.annotations().has(annotations::LOGINS),
         None => accepted_auth(caches, cluster).is_some(),
     }
 }
@@ -120,7 +121,7 @@ pub(crate) async fn ask_proxy(
     let name = names::pod(cluster.name, 0);
     let found = observer.caches.pods.get(cluster.namespace, &name);
     if !found.is_some_and(|it| {
-        it.annotations().contains_key(names::LOGINS) && pod::container_id(&it).is_some()
+        it.annotations().has(annotations::LOGINS) && pod::container_id(&it).is_some()
     }) {
         access.proxy = Proxy::Absent;
         return true;

@@ -11,11 +11,10 @@ use rivven_fsm::cluster::{self as fsm, Object, Presence};
 use serde_json::Value;
 
 use self::result::JobResult;
-use super::admission::Chosen;
-use super::desired::Desired;
+use super::cluster::LiveCluster;
 use super::live::{cached_object, live_object};
-use super::objects::Separate;
-use super::stored::Stored;
+use super::objects::ObjectState;
+use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
 use crate::cluster::render;
 use crate::k8s::caches::Caches;
@@ -30,44 +29,40 @@ use crate::shared::rebuild::recorded as recorded_rebuild;
 
 /// The progress of the restore, and the volume claim to create.
 #[derive(Default)]
-pub(super) struct Restoring {
-    pub(super) restore: Option<fsm::Restore>,
-    pub(super) volume: Option<Value>,
+pub(crate) struct Restoring {
+    pub(crate) restore: Option<fsm::Restore>,
+    pub(crate) volume: Option<Value>,
     /// What a completed restore or rebuild could not bring back.
-    pub(super) lost: Option<String>,
-    pub(super) missing_pod: Option<fsm::MissingPod>,
+    pub(crate) lost: Option<String>,
+    pub(crate) missing_pod: Option<fsm::MissingPod>,
 }
 
 /// Observes the restore while no StatefulSet exists, and compares its Job.
-pub(super) async fn observe_restore_job(
+pub(crate) async fn observe_restore_job(
     observer: &Observer,
-    stored: &Stored<'_>,
-    chosen: &Chosen,
+    owner: &LiveCluster<'_>,
     rebuild_from: Option<&RestoreFrom>,
     input: &render::Input<'_>,
-    desired: &Desired,
-) -> Result<(Restoring, Separate), ObserveError> {
-    let key = stored.key;
+    desired_set: Option<&Value>,
+    storage_bytes: u64,
+) -> Result<(Restoring, ObjectState), ObserveError> {
+    let key = owner.key;
     let name = names::claim(key.name, 0);
     let cached = observer.caches.claims.get(key.namespace, &name);
-    let is_lost = stored.rebuild != Stage::Off
+    let is_lost = owner.rebuild != Stage::Off
         && cached
             .as_ref()
             .is_some_and(|claim| claim.metadata.deletion_timestamp.is_some());
-    if (stored.stateful_set.is_some() && !is_lost) || !stored.has_finalizer() {
+    if (owner.stateful_set.is_some() && !is_lost) || !owner.has_finalizer() {
         return Ok(Default::default());
     }
-    let Some(set) = desired
-        .objects
-        .get(&Object::StatefulSet)
-        .filter(|_| !is_lost)
-    else {
+    let Some(set) = desired_set.filter(|_| !is_lost) else {
         // The Job keeps its volume in use, which would also block the cluster's deletion.
         let live = cached_object(&observer.caches, key, Object::RestoreJob);
         let presence = live
             .as_ref()
             .and_then(|job| compare_job(None, Some(job), key.uid));
-        let job = Separate {
+        let job = ObjectState {
             desired: None,
             presence,
             live,
@@ -77,7 +72,7 @@ pub(super) async fn observe_restore_job(
     let claim = match cached {
         Some(cached) => Some(cached.as_ref().clone()),
         // Nothing is restored, and `volumes` looks for a foreign claim.
-        None if stored.is_first_attempt => None,
+        None if owner.is_first_attempt => None,
         None => {
             observer
                 .reader
@@ -85,18 +80,17 @@ pub(super) async fn observe_restore_job(
                 .await?
         }
     };
-    let spec = chosen.spec(stored);
-    let from = stored
+    let spec = input.spec;
+    let from = owner
         .rebuild
         .source(spec.restore_from.as_ref(), rebuild_from);
     let hash = from.map(|from| render::restore::fingerprint(from, set));
     let recorded = claim
         .as_ref()
-        .and_then(|claim| claim.annotations().get(names::RESTORING));
+        .and_then(|claim| claim.annotations().load(annotations::RESTORING));
     let Some(restore) = fsm::Restore::of(hash.as_ref(), claim.is_some(), recorded) else {
         return Ok(Default::default());
     };
-    let input = render::Input { spec, ..*input };
     let is_writing = matches!(restore, fsm::Restore::Writing { .. });
     let image = observer
         .settings
@@ -105,10 +99,9 @@ pub(super) async fn observe_restore_job(
         .unwrap_or_default();
     let job = from.zip(claim.filter(|_| is_writing)).map(|(from, claim)| {
         let uid = claim.uid().unwrap_or_default();
-        render::restore::job_at(stored.rebuild, &input, from, set, &uid, image)
+        render::restore::job_at(owner.rebuild, input, from, set, &uid, image)
     });
-    let volume =
-        hash.map(|hash| render::restore::growing_volume(&input, set, &hash, chosen.storage_bytes));
+    let volume = hash.map(|hash| render::restore::growing_volume(input, set, &hash, storage_bytes));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let (restore, result) = match (&presence, &live) {
@@ -144,11 +137,11 @@ pub(super) async fn observe_restore_job(
         missing_pod,
         restore: Some(restore),
         volume,
-        lost: result.and_then(|result| result.describe_missing(&recorded_rebuild(stored.cluster))),
+        lost: result.and_then(|result| result.describe_missing(&recorded_rebuild(owner.cluster))),
     };
     Ok((
         restoring,
-        Separate {
+        ObjectState {
             desired: job,
             presence,
             live,

@@ -7,6 +7,7 @@ use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::Prerequisite;
 use serde_json::Value;
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::broker::expiry::Expiry;
 use crate::broker::{Certificate, tls};
@@ -19,25 +20,25 @@ const EXPIRY_WARNING: TimeDelta = TimeDelta::days(14);
 
 /// The certificate of a spec, and whether brokers may be restarted onto it.
 #[derive(Default)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     /// The certificate to render. `None`: there is no usable or previous one.
-    pub(super) material: Option<render::Material>,
+    pub(crate) material: Option<render::Material>,
     /// The Secret that the issuer has yet to provide, and the reason.
-    pub(super) awaited: Option<String>,
+    pub(crate) awaited: Option<String>,
     /// The certificate expires soon, and the spec names no issuer to renew it.
-    pub(super) ends_soon: bool,
+    pub(crate) ends_soon: bool,
     /// The reason why the certificate is unusable.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
     /// The reason why brokers with the old and the new certificate would not trust each other.
-    pub(super) trust_error: Option<String>,
+    pub(crate) trust_error: Option<String>,
     /// A Secret that is missing or unreadable.
-    pub(super) missing: Option<Prerequisite>,
+    pub(crate) missing: Option<Prerequisite>,
     /// The dates of `material`, and whether its Secret still exists.
-    pub(super) validity: Option<Validity>,
+    pub(crate) validity: Option<Validity>,
 }
 
 /// Validates the certificate of a spec. On failure, the one `in_use` by the brokers stays rendered.
-pub(super) fn validate(
+pub(crate) fn validate(
     read: Option<&Result<Arc<Certificate>, SecretError>>,
     (cluster, spec): (&str, &RivvenClusterSpec),
     host: impl Fn(u32) -> String,
@@ -154,16 +155,15 @@ fn trust_error(
 }
 
 /// Returns the certificate of the running brokers, from the live StatefulSet and ConfigMap.
-pub(super) fn in_use(set: Option<&Value>, map: Option<&Value>) -> Option<render::Material> {
+pub(crate) fn in_use(set: Option<&Value>, map: Option<&Value>) -> Option<render::Material> {
     let annotations = set?.pointer("/spec/template/metadata/annotations")?;
     let text = |key: &str| map?["data"].get(key)?.as_str().map(str::to_owned);
     Some(render::Material {
         // Behind a proxy, the certificate is not part of the pod template.
         hash: annotations
-            .get(names::CERTIFICATE_HASH)
-            .or(annotations.get(names::TLS_PROXY))?
-            .as_str()?
-            .to_owned(),
+            .load(annotations::CERTIFICATE_HASH)
+            .or(annotations.text(annotations::TLS_PROXY.key))?
+            .clone(),
         authorities: text(names::AUTHORITIES_KEY)?,
         shown: text(names::CERTIFICATE_KEY)?,
     })

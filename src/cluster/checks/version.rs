@@ -5,15 +5,16 @@
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use rivven_fsm::change::{ImageVersion, Workload};
 use rivven_fsm::cluster::image_check::ImageCheck;
 use rivven_fsm::cluster::version_check;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::admission::{Chosen, ImageVersion};
-use super::stored::Stored;
-use crate::broker::capabilities;
+use crate::annotations::{self, Annotations};
 use crate::cluster::render;
+use crate::cluster::resolve::workload::BrokerPods;
+use crate::cluster::revision::Revision;
 use crate::k8s::jobs::pods_of_jobs;
 use crate::k8s::ownership::uid_of;
 use crate::k8s::pod;
@@ -26,25 +27,25 @@ use crate::shared::pod_check::{Change, job_of, progress};
 const REQUESTS: [i128; 2] = [250, 256];
 
 /// Returns the answer, and the Job while it is needed.
-pub(super) async fn observe(
+pub(super) async fn ask_image(
     observer: &Observer,
-    stored: &Stored<'_>,
-    chosen: &Chosen,
-    input: &render::Input<'_>,
+    pods: &BrokerPods<'_>,
+    requested: &Revision,
     live: Option<&Value>,
     now: DateTime<Utc>,
 ) -> (ImageVersion, Option<Value>) {
-    let (key, requested) = (stored.key, &chosen.requested);
-    let is_due = requested.spec.replicas > 1
-        && capabilities::is_unknown(requested.spec.release())
-        && requested.overrides.is_none()
-        && stored.stateful_set.is_none()
-        && version_check::may_ask(&chosen.admission);
-    if !is_due || observer.reader.plan_only || stored.cluster.spec.paused {
+    if observer.reader.plan_only {
         return (ImageVersion::Unknown, None);
     }
-    let job = render_job(&requested.pod(input), input);
-    let source = job["metadata"]["annotations"][names::SOURCE].to_string();
+    let key = pods.live.key;
+    let job = render_job(&pods.template(requested), &pods.input(requested));
+    let source_of = |job: &Value| {
+        job["metadata"]["annotations"]
+            .load(annotations::SOURCE)
+            .cloned()
+            .unwrap_or_default()
+    };
+    let source = source_of(&job);
     let answer = |version: Option<_>| version.map_or(ImageVersion::Unknown, ImageVersion::Known);
     let remembered = observer.memory.get(key.uid, |it| it.image_version.clone());
     if let Some(it) = remembered.filter(|it| it.0 == source) {
@@ -53,12 +54,8 @@ pub(super) async fn observe(
 
     let mut job = Some(job);
     let state = progress(observer, key, &mut job, live).await;
-    let state = state.map_or(ImageCheck::Pending, |(state, _)| state);
-    let live = live.filter(|it| {
-        it["metadata"]["annotations"][names::SOURCE]
-            .to_string()
-            .eq(&source)
-    });
+    let state = state.state.unwrap_or(ImageCheck::Pending);
+    let live = live.filter(|it| source_of(it) == source);
     let version = match (&state, live) {
         (ImageCheck::Started(pod), Some(live)) if pod.ready => {
             ask(observer, key.namespace, live).await

@@ -2,16 +2,16 @@
 
 use rivven_fsm::cluster::{Container, Pod};
 
-use super::history::History;
 use crate::api::{Allowed, RivvenClusterSpec};
 use crate::broker::capabilities;
+use crate::cluster::history::History;
 
 const DEFAULT: &str = "ghcr.io/hupe1980/rivven";
 const PUBLISHED: &str = "ghcr.io/hupe1980/rivvend";
 
 /// A cluster that has pulled the default image, from a mirror for example, keeps it.
 /// `first_pod` is the broker's pod if no other has used its volume.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     spec: &mut RivvenClusterSpec,
     history: &History,
     first_pod: Option<&Pod>,

@@ -7,19 +7,20 @@ use rivven_fsm::cluster::{Broker, PodResize};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::annotations::{self, Annotation, Json};
 use crate::api::quantity::nanos;
 use crate::cluster::rejections;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::{compare, merge, pod};
 use crate::names;
-use crate::observer::Observer;
+use crate::observer::Known;
 use crate::shared::brokers::broker_pod;
 
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-/// The annotation [`names::RESIZABLE`]. A pod's revision is a hash, so it cannot show what differs.
+/// The annotation `rivven.io/resizable`. A pod's revision is a hash, so it cannot show what differs.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Resizable {
+pub(crate) struct Resizable {
     /// The hash of the live template without its sizes. Any other change, also one by
     /// `kubectl rollout restart`, makes the annotation invalid.
     template: String,
@@ -27,8 +28,10 @@ pub(super) struct Resizable {
 }
 
 impl Resizable {
+    pub(crate) const ANNOTATION: Annotation<Json<Self>> = annotations::RESIZABLE.holding();
+
     /// Returns the annotation to write with the `desired` StatefulSet.
-    pub(super) fn next(
+    pub(crate) fn next(
         recorded: Option<&Self>,
         live: Option<&Value>,
         desired: &Value,
@@ -65,11 +68,12 @@ impl Resizable {
 
     /// Returns the brokers, with the `current` revision on the pods that need no restart for the
     /// `desired` StatefulSet, and those of them that do not have their sizes yet.
-    pub(super) fn observe(
+    pub(crate) fn compare(
         &self,
-        observer: &Observer,
+        known: Known<'_>,
         key: ObjectKey<'_>,
-        (desired, current): (&Value, &str),
+        desired: &Value,
+        current: &str,
         mut brokers: Vec<Broker>,
     ) -> (Vec<Broker>, BTreeMap<u32, PodResize>) {
         let (wanted, mut resizes) = (sizes(desired), BTreeMap::new());
@@ -81,7 +85,7 @@ impl Resizable {
             else {
                 continue;
             };
-            let Some(live) = broker_pod(&observer.caches, key, broker.ordinal) else {
+            let Some(live) = broker_pod(known.caches, key, broker.ordinal) else {
                 continue;
             };
             // An admission policy may have given it other sizes, and would do so for its successor.
@@ -89,8 +93,8 @@ impl Resizable {
             if seen.revision == current && !was_resized {
                 continue;
             }
-            let may_resize = seen.is_up()
-                && !rejections::is_resize_rejected(&observer.memory, &seen.uid, &wanted);
+            let may_resize =
+                seen.is_up() && !rejections::is_resize_rejected(known.memory, &seen.uid, &wanted);
             seen.revision = match progress(&live, &wanted) {
                 Progress::Done => current.to_owned(),
                 Progress::Resizing(resize) if may_resize => {
@@ -190,7 +194,7 @@ pub(crate) fn sizes(set: &Value) -> Value {
 }
 
 /// Blanks the values and keeps the keys, because adding or removing one needs a restart.
-pub(super) fn without_sizes(template: &Value) -> Value {
+pub(crate) fn without_sizes(template: &Value) -> Value {
     let mut template = template.clone();
     for kind in ["limits", "requests"] {
         for name in RESOURCES {

@@ -32,7 +32,7 @@ pub fn is_accepted(topic: &RivvenTopic) -> bool {
 }
 
 /// Adds the ACLs of all topics of a cluster to its desired ConfigMap.
-pub(super) fn add_acls(
+pub(crate) fn add_acls(
     caches: &Caches,
     memory: &Memory,
     cluster: &RivvenCluster,

@@ -1,50 +1,45 @@
-//! Chooses the Job that shows whether the changed pod of a single broker can start.
-//!
-//! A larger or moved pod fits if the broker's node has room for the increase, or if a node that reaches
-//! the volume has room for all of it. One pod cannot ask both, so two Jobs take turns.
+//! Renders the Job that shows whether the changed pod of a single broker can start.
 
 use std::collections::BTreeSet;
 
+use chrono::{DateTime, Utc};
+use rivven_fsm::change::{Room, Trial};
 use rivven_fsm::cluster::Presence;
-use rivven_fsm::cluster::pod_check::{DryRun, PodCheck};
+use rivven_fsm::cluster::pod_check::DryRun;
 use serde_json::{Value, json};
 
-use crate::cluster::render;
+use crate::cluster::resolve::workload::BrokerPods;
 use crate::k8s::jobs::{compare_job, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod_spec::{Template, push};
 use crate::k8s::{dry_run, pod, volume};
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::brokers::broker_pod;
 use crate::shared::pod_check::{Change, job_of};
 
 /// Returns the Job, if the change needs one.
-pub(super) async fn job(
+pub(super) async fn of_change(
     observer: &Observer,
-    key: ObjectKey<'_>,
-    input: &render::Input<'_>,
-    [before, mut after]: [Template; 2],
-    check: &PodCheck,
+    pods: &BrokerPods<'_>,
+    change: &Change<'_>,
     live: Option<&Value>,
+    now: DateTime<Utc>,
 ) -> Option<Value> {
-    if check.new_image.is_none() {
-        // It has run before, or its check is skipped.
-        after.main.image.clone_from(&before.main.image);
-    }
-    let change = Change {
-        before: &before,
-        after: &after,
-    };
     if !change.needs_job() {
         return None;
     }
+    let key = pods.live.key;
+    let input = pods.input(&pods.live.requested);
     let (owner, name) = (input.owner(), names::image_check(key.name));
     let (labels, broker) = (
         names::image_check_labels(key.name),
         names::selector(key.name),
     );
-    let runs = broker_pod(&observer.caches, key, 0).is_some_and(|it| pod::facts(&it).is_up());
+    let runs = pods
+        .live
+        .first_pod
+        .as_ref()
+        .is_some_and(|it| pod::facts(it).is_up());
     if !runs || !change.affects_scheduling() {
         return Some(change.job(&owner, &name, &labels, &broker));
     }
@@ -65,15 +60,28 @@ pub(super) async fn job(
     let is_live =
         |pod: &&Template| compare_job(Some(&job(pod)), live, key.uid) == Some(Presence::Current);
     let current = [&beside, &whole, &least].into_iter().find(is_live);
-    // When this entry expires, the broker's node is tried again, because it may have room by then.
-    let no_room = key.cache_key(format!("no room for {}", beside.hash()));
-    let cache = &observer.reader.cache;
-    match current {
-        Some(pod) if !is_unschedulable(observer, key, live?) => return Some(job(pod)),
-        Some(pod) if *pod == beside => cache.insert(no_room, (), 0),
-        _ if cache.get::<()>(&no_room).is_none() => return Some(job(&beside)),
-        Some(pod) => return Some(job(pod)),
-        None => {}
+    let hash = beside.hash();
+    let mut trial = Trial::default();
+    trial.live = current.map(|it| {
+        if *it == beside {
+            Room::OwnNode
+        } else {
+            Room::AnyNode
+        }
+    });
+    trial.is_unschedulable = live.is_some_and(|it| is_unschedulable(observer, key, it));
+    let room = observer.memory.update(key.uid, |state| {
+        let remembered = state.own_node_full.take().filter(|it| it.0 == hash);
+        trial.own_node_full_at = remembered.map(|it| it.1);
+        let room = trial.next(now);
+        state.own_node_full = trial.own_node_full_at.map(|at| Box::new((hash, at)));
+        room
+    });
+    if room == Room::OwnNode {
+        return Some(job(&beside));
+    }
+    if let Some(pod) = current.filter(|it| **it != beside) {
+        return Some(job(pod));
     }
     // A quota may lack room for a second pod of that size, although the new one would fit.
     let trial = dry_run::pod_of(&job(&whole), &json!(whole));

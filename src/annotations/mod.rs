@@ -1,0 +1,225 @@
+//! Every annotation that the operator reads or writes. Each later release must be able to read them, so
+//! no key or encoding ever changes. `docs/dev/state.md` is generated from this table.
+
+mod encoding;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use rivven_fsm::change::Halt;
+use rivven_fsm::cluster::rollback::UpgradeFrom;
+use serde_json::Value;
+
+pub(crate) use self::encoding::{Annotation, Annotations, Encoding, Json, Text};
+use self::encoding::{Flag, Number, Time};
+
+/// What a person does with an annotation.
+#[derive(Clone, Copy)]
+enum Role {
+    /// Nothing: only the operator writes it.
+    Record,
+    /// The operator writes it, and a person deletes it to confirm what it says.
+    ConfirmedByDeletion,
+    Confirmation,
+    Request,
+}
+
+struct Declaration {
+    key: &'static str,
+    encoding: &'static str,
+    holder: &'static str,
+    role: Role,
+    /// `status.remembered` has a copy, which survives a replace of the custom resource.
+    is_copied: bool,
+    content: &'static str,
+}
+
+macro_rules! annotations {
+    ($($name:ident: $encoding:ty = $key:literal, on $holder:literal, $role:ident $(, $copied:ident)?, $content:literal;)+) => {
+        $(pub(crate) const $name: Annotation<$encoding> = Annotation::new($key);)+
+
+        const ALL: &[Declaration] = &[$(Declaration {
+            key: $key,
+            encoding: <$encoding>::NAME,
+            holder: $holder,
+            role: Role::$role,
+            is_copied: !stringify!($($copied)?).is_empty(),
+            content: $content,
+        }),+];
+    };
+}
+
+// A plain `Json` gets its type from the module that declares that type, with `Annotation::holding`.
+annotations! {
+    CONFIRM_GAPS: Text = "rivven.io/confirm-gaps", on "RivvenBackup", Confirmation,
+        "the newest gap whose records a person has accepted as lost";
+    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup", Confirmation,
+        "the protected restore points that may expire";
+    LAST_BACKUP: Json = "rivven.io/last-backup", on "RivvenBackup", Record, copied,
+        "the last success. It is ignored if it is from the future, or of another object or archive. A backup without `schedule` does not run again while it counts";
+    LAST_REHEARSAL: Time = "rivven.io/last-rehearsal", on "RivvenBackup", Record, copied,
+        "time of the last successful rehearsal; the plugin writes it";
+    TAKE_OVER_ARCHIVE: Text = "rivven.io/take-over-archive", on "RivvenBackup", Request,
+        "uid of the cluster whose archive it may take over";
+    ADOPT_VOLUMES: Flag = "rivven.io/adopt-volumes", on "RivvenCluster", Request,
+        "it may adopt the volumes of a deleted cluster";
+    ADOPTABLE_TOPICS: Text = "rivven.io/adoptable-topics", on "RivvenCluster", Request,
+        "the only topics that other namespaces may adopt";
+    CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "that the [canary topic](controllers.md#the-canary-topic) was created, since when it is gone, and which container refused a write";
+    CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
+        "what a build of its own can do";
+    CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
+        "`named`: clients are only where the spec says ([who may connect](../run/network.md#who-may-connect)). Older clusters lack it";
+    CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster", Confirmation,
+        "the id of the damage to its volume that a person has accepted";
+    CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation,
+        "the value of `rivven.io/logins-ended` that a person has accepted";
+    FORCE_VERSION: Text = "rivven.io/force-version", on "RivvenCluster", Request,
+        "a version to accept although it is older or skips a release";
+    FORMED: Text = "rivven.io/formed", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "uid of the cluster, once its brokers have formed one";
+    LOSSES_SEEN: Text = "rivven.io/losses-seen", on "RivvenCluster", Record, copied,
+        "hashes of the proxy's losses that were recorded, so that none returns once it is acknowledged";
+    MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
+        "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
+    REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,
+        "requests a rebuild, up to a time or `latest`";
+    REBUILD_STATE: Json = "rivven.io/rebuild-state", on "RivvenCluster", Record, copied,
+        "the cluster's uid, the `stage` (`Off`, `Protected`, `Lost`, `Rebuilding`) with its time and volume size, `rebuiltAt`, and the `retained` volumes of dead nodes";
+    RECORDS_LOST: Text = "rivven.io/records-lost", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "the unacknowledged losses of rebuilds and of the proxy, one line each";
+    RESTORED: Text = "rivven.io/restored", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "the restore point of `restoreFrom`, followed by `(no records)` if it had none; no record expires while it is there";
+    SKIP_IMAGE_CHECK: Text = "rivven.io/skip-image-check", on "RivvenCluster", Request,
+        "the image that the broker may get without a check";
+    SKIP_POD_CHECK: Flag = "rivven.io/skip-pod-check", on "RivvenCluster, RivvenConnect", Request,
+        "a changed pod gets no check";
+    RESTARTED_AT: Text = "rivven.io/restarted-at", on "RivvenCluster, RivvenConnect, and their pods", Request, copied,
+        "a changed value restarts the pods";
+    RESTART_NOW: Text = "rivven.io/restart-now", on "RivvenCluster, pod of a broker", Request,
+        "this restart ignores maintenance windows";
+    UNDELIVERED: Json = "rivven.io/undelivered", on "RivvenConnect", ConfirmedByDeletion, copied,
+        "the unacknowledged records that each sink has lost to retention, and the offsets that were counted. Retention writes it before it deletes them";
+    LAST_RESTORE: Json = "rivven.io/last-restore", on "RivvenRestore", Record, copied,
+        "what was restored. Records are not written again while this is there";
+    ADOPT_TOPIC: Flag = "rivven.io/adopt", on "RivvenTopic", Request,
+        "it may adopt a topic that it did not create";
+    TOPIC_MARK: Text = "rivven.io/topic-cluster-uid", on "RivvenTopic", Record, copied,
+        "cluster on which this object created or adopted its topic";
+    TOPIC_MADE_AT: Number<i64> = "rivven.io/topic-made-at", on "RivvenTopic", Record, copied,
+        "time by the broker's clock (milliseconds since 1970) at which the topic was made, if it then held records of a deleted topic of its name";
+    ROTATE: Text = "rivven.io/rotate", on "RivvenUser", Request,
+        "a changed value rotates its generated password";
+    BUNDLED_WORKER: Flag = "rivven.io/bundled-worker", on "ConfigMap and pods of a connect", Record,
+        "it runs the worker in the operator's image, and keeps that if it names no `image`";
+    REPLACED: Json<Value> = "rivven.io/replaced", on "ConfigMap of a cluster", Record,
+        "what others wrote on the StatefulSet, while it is replaced because the volumes grew";
+    UNWATCHED: Text = "rivven.io/unwatched", on "ConfigMap of a cluster or connect", Record,
+        "`ServiceMonitor` if one was created; of a connect also the workers whose Secret was created";
+    PLACEMENT: Json<BTreeMap<String, Vec<String>>> = "rivven.io/placement", on "ConfigMap of a connect", Record,
+        "which worker may run which connectors";
+    ROLLOUT: Json = "rivven.io/rollout", on "ConfigMap of a connect", Record,
+        "the last pod settings that ran, the ones being tried and since when, and why a rollout was halted";
+    SINCE: Time = "rivven.io/since", on "CronJob of a backup", Record,
+        "time (RFC 3339) since when it has had its schedule. What was due before is not overdue";
+    SOURCE: Text = "rivven.io/source", on "Job of a worker, a backup or a restore", Record,
+        "hash of what it is made for";
+    ACCEPTED_SPEC: Json = "rivven.io/accepted-spec", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the spec in force";
+    HALTED: Json<Halt> = "rivven.io/halted", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the pod template whose rollout was halted, the broker that did not come back, and why";
+    HELD_ACCESS: Json = "rivven.io/held-access", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the network access that stays until the brokers check their clients";
+    LOGINS_ENDED: Number<i64> = "rivven.io/logins-ended", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the generation of the cluster that turned logins off";
+    PROVEN_SPEC: Json = "rivven.io/proven-spec", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the last spec that every broker ran well on";
+    RESIZABLE: Json = "rivven.io/resizable", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the revisions that differ from the template in CPU and memory only";
+    UPGRADE_FROM: Json<UpgradeFrom> = "rivven.io/upgrade-from", on "StatefulSet and ConfigMap of a cluster", Record,
+        "the version before an upgrade, until a container of the new one has started";
+    POD_METADATA: Text = "rivven.io/pod-metadata", on "StatefulSet, Deployments and Jobs", Record,
+        "names of those labels and annotations of the pod template that come from the spec";
+    TEMPLATE: Text = "rivven.io/template", on "StatefulSet, Deployments and Jobs; pod of a worker", Record,
+        "hash of the pod template when it was last written";
+    ANNOTATIONS: Text = "rivven.io/annotations", on "all owned objects", Record,
+        "the same for annotations";
+    DESIRED_HASH: Text = "rivven.io/desired-hash", on "all owned objects", Record,
+        "hash of the desired object when it was last written";
+    LABELS: Text = "rivven.io/labels", on "all owned objects", Record,
+        "names of the labels that come from the spec, so that they can be removed again";
+    SOURCE_RANGES: Text = "rivven.io/source-ranges", on "external Service", Record,
+        "its `loadBalancerSourceRanges` come from the spec";
+    ARCHIVE: Text = "rivven.io/archive", on "pod of a backup", Record,
+        "hash of its archive's location";
+    ACCESS_REFRESHED_AT: Text = "rivven.io/access-refreshed-at", on "pod of a broker", Record,
+        "when the operator last made the kubelet refresh the mounted logins and rules";
+    CERTIFICATE_HASH: Text = "rivven.io/certificate-hash", on "pod of a broker", Record,
+        "certificate and certificate authorities that the broker was started with";
+    MESSAGE_LIMITS: Flag = "rivven.io/message-limits", on "pod of a broker", Record,
+        "its proxy enforces `maxMessageBytes`";
+    REPLAYED: Number<u64> = "rivven.io/replayed-lsn", on "pod of a broker", Record,
+        "tells a released broker that its write-ahead log was [replayed](rivven.md#records-after-a-kill)";
+    RESTART: Flag = "rivven.io/restart", on "pod of a broker", Request,
+        "requests its restart";
+    RULES: Text = "rivven.io/rules-hash", on "pod of a broker", Record,
+        "content of the ConfigMap `auth.rbac.configMapName` that the broker was started with";
+    TLS_PROXY: Json = "rivven.io/tls-proxy", on "pod of a broker", Record,
+        "the Secrets of its TLS proxy";
+    USERS: Text = "rivven.io/users-hash", on "pod of a broker", Record,
+        "`users.yaml` of the Secret `auth.scramSecretName` that the broker was started with";
+    WORKAROUNDS: Flag = "rivven.io/workarounds", on "pod of a broker", Record,
+        "its proxy works around the broker's faults";
+    LOGINS: Text = "rivven.io/logins", on "pod of a broker, ConfigMap of a cluster", Record,
+        "on the pod: its proxy checks logins. On the ConfigMap: `auth` of the spec in force, as JSON";
+    STORE_SECRET: Text = "rivven.io/store-secret", on "pod of a continuous backup", Record,
+        "version of the store's Secret that it was started with";
+    CONNECTORS: Text = "rivven.io/connectors", on "pod of a worker", Record,
+        "connectors that the pod runs";
+    SECRETS: Text = "rivven.io/secrets", on "pod of a worker", Record,
+        "salted hash of the secrets in its environment";
+    ABORTED_RECORDS: Flag = "rivven.io/aborted-records", on "volume claim", Record,
+        "the volume may have aborted records, so the proxy is never left out";
+    ASKED_AT: Time = "rivven.io/asked-at", on "volume claim", Record,
+        "time (RFC 3339) of that request";
+    ASKED: Number<u64> = "rivven.io/asked-bytes", on "volume claim", Record,
+        "size that the operator last requested. A larger request was made by somebody else and is left alone";
+    EMPTY_SINCE: Time = "rivven.io/empty-since", on "volume claim", Record,
+        "time (RFC 3339) since when a broker that is to be removed has held no replica";
+    GROWS_TO: Number<u64> = "rivven.io/grows-to-bytes", on "volume claim", Record,
+        "size that all volumes of the cluster were to have when one was too full (`storage.autoExpand`)";
+    RESTORING: Text = "rivven.io/restoring", on "volume claim", Record,
+        "for which `restoreFrom` the volume was made, until all of the backup is on it. No broker starts before";
+}
+
+/// Returns the keys of which the status keeps a copy.
+pub(crate) fn copied() -> impl Iterator<Item = &'static str> {
+    ALL.iter().filter(|it| it.is_copied).map(|it| it.key)
+}
+
+/// Returns the table of all annotations, in Markdown.
+pub fn reference() -> String {
+    let mut text = "| Object | Annotation | Type | Written by | Copy in the status | Content |\n|---|---|---|---|---|---|\n".to_owned();
+    for it in ALL {
+        let Declaration {
+            key,
+            encoding,
+            holder,
+            content,
+            ..
+        } = it;
+        let writer = match it.role {
+            Role::Record => "the operator",
+            Role::ConfirmedByDeletion => "the operator; a person deletes it to confirm",
+            Role::Confirmation => "a person, to confirm",
+            Role::Request => "a person",
+        };
+        let copy = if it.is_copied { "yes" } else { "" };
+        let _ = writeln!(
+            text,
+            "| {holder} | `{key}` | {encoding} | {writer} | {copy} | {content} |"
+        );
+    }
+    text
+}

@@ -1,0 +1,305 @@
+//! Reads the state of a cluster that is stored in Kubernetes.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
+use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::{Phase, Reason};
+use serde_json::{Value, json};
+
+use super::live::cached_object;
+use crate::annotations::{self, Annotation, Annotations, Encoding};
+use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
+use crate::broker::Freshness;
+use crate::cluster::history::{self, History};
+use crate::cluster::moves;
+use crate::cluster::revision::Revision;
+use crate::k8s::caches::Caches;
+use crate::k8s::error::ObserveError;
+use crate::k8s::explain::is_pod_overdue;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::{has_finalizer, has_label, is_foreign};
+use crate::k8s::pod;
+use crate::k8s::read::Reader;
+use crate::k8s::status::CommonStatus;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_pod;
+use crate::shared::{canary, rebuild};
+
+/// A cluster, with what its own objects say about it.
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct LiveCluster<'a> {
+    pub cluster: &'a RivvenCluster,
+    pub key: ObjectKey<'a>,
+    /// Objects that no cache has count as missing, and are not read by name.
+    pub is_first_attempt: bool,
+    /// The live StatefulSet, regardless of its owner.
+    pub live_set: Option<Value>,
+    /// The StatefulSet, if the cluster controls it.
+    pub stateful_set: Option<fsm::StatefulSet>,
+    /// The live ConfigMap, regardless of its owner.
+    pub config_map: Option<Value>,
+    /// The pod of broker 0.
+    pub first_pod: Option<Arc<Pod>>,
+    /// The StatefulSet has been without a pod for too long.
+    pub lacks_pod: bool,
+    pub history: History,
+    /// The spec as it is written.
+    pub requested: Revision,
+    /// Clients in other namespaces are denied unless the spec lists them, even if it lists none.
+    pub closed: bool,
+    /// The recorded replica moves.
+    pub moves: Vec<fsm::Move>,
+    /// No pod has used the volume of broker 0 before its current one.
+    pub is_first_pod: bool,
+    /// Brokers may have served from these volumes.
+    pub has_history: bool,
+    /// The requested storage class is the one that the volumes have.
+    pub keeps_storage_class: bool,
+    /// The capacity of the largest volume.
+    pub provisioned_bytes: Option<u64>,
+    pub rebuild: Stage,
+    /// Without its proxy, the broker may show aborted records.
+    pub has_aborted_records: bool,
+}
+
+pub(crate) async fn read<'a>(
+    observer: &Observer,
+    cluster: &'a RivvenCluster,
+) -> Result<LiveCluster<'a>, ObserveError> {
+    let key = ObjectKey::of(cluster);
+    let caches = &observer.caches;
+    let is_first_attempt = !observer.reader.plan_only && is_first_attempt(caches, cluster);
+    let found = if is_first_attempt {
+        None
+    } else {
+        read_stateful_set(caches, &observer.reader, cluster, key).await?
+    };
+    let live_set = found.as_deref().map(|set| json!(set));
+    let own_set = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
+    let stateful_set = own_set.and(found.as_deref()).map(pod::stateful_set);
+    let config_map = cached_object(caches, key, Object::ConfigMap);
+    let own_map = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let is_new = !has_finalizer(cluster) && own_set.is_none() && own_map.is_none();
+    let rebuild = rebuild::recorded(cluster).stage;
+    let claims = own_claims(caches, key);
+    // The ConfigMap has a copy for the time in which the StatefulSet is replaced. If no volume is known
+    // to belong to the cluster, no broker ever ran and the history is empty.
+    let copy = own_map.filter(|_| !claims.is_empty() || rebuild != Stage::Off);
+    let history = own_set.or(copy).map(history::read).unwrap_or_default();
+    let moves = cluster.annotations().load(annotations::MOVES);
+    Ok(LiveCluster {
+        cluster,
+        key,
+        is_first_attempt,
+        first_pod: broker_pod(caches, key, 0),
+        lacks_pod: stateful_set
+            .as_ref()
+            .is_some_and(|set| is_pod_overdue(&observer.memory, &set.uid)),
+        requested: history::requested(&history, cluster),
+        closed: is_new || cluster.annotations().has(annotations::CLIENTS),
+        moves: moves.map(|text| moves::parse(text)).unwrap_or_default(),
+        is_first_pod: history.proven.is_none() && is_first_pod(caches, cluster).unwrap_or(false),
+        has_history: history.proven.is_some() || has_history(caches, cluster),
+        keeps_storage_class: keeps_storage_class(caches, cluster, own_set),
+        provisioned_bytes: claims
+            .iter()
+            .filter_map(|it| pod::claim(it, key.uid).capacity)
+            .max(),
+        has_aborted_records: has_aborted_records(caches, key),
+        rebuild,
+        history,
+        stateful_set,
+        live_set,
+        config_map,
+    })
+}
+
+pub(crate) fn has_aborted_records(caches: &Caches, key: ObjectKey<'_>) -> bool {
+    let claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
+    claim.is_some_and(|it| it.annotations().has(annotations::ABORTED_RECORDS))
+}
+
+/// Returns true until the operator first tries to create the objects of a new cluster. A `POST` fails
+/// if a foreign object has the name, and the StatefulSet comes last. The status has changed by then,
+/// so the next reconcile reads each object and reports the collision.
+fn is_first_attempt(caches: &Caches, cluster: &RivvenCluster) -> bool {
+    let key = ObjectKey::of(cluster);
+    let is_new = match cluster.phase() {
+        None => true,
+        Some(Phase::Pending) => canary::has_reason(cluster, &[Reason::Applying]),
+        Some(_) => false,
+    };
+    // These write to a volume before the StatefulSet is created, and a foreign one may use it.
+    let writes_volume = cluster.spec.restore_from.is_some()
+        || cluster.annotations().has(annotations::ADOPT_VOLUMES);
+    is_new
+        && !writes_volume
+        && cluster.metadata.deletion_timestamp.is_none()
+        && [Object::ConfigMap, Object::StatefulSet]
+            .iter()
+            .all(|object| cached_object(caches, key, *object).is_none())
+}
+
+/// The default class can be written out, and taken out again.
+fn keeps_storage_class(caches: &Caches, cluster: &RivvenCluster, set: Option<&Value>) -> bool {
+    let (key, requested) = (
+        ObjectKey::of(cluster),
+        &cluster.spec.storage.storage_class_name,
+    );
+    if requested.is_empty() {
+        return set.is_some_and(|set| {
+            set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].is_null()
+        });
+    }
+    let claims = own_claims(caches, key);
+    let mut classes = claims
+        .iter()
+        .map(|claim| claim.spec.as_ref()?.storage_class_name.as_ref());
+    !claims.is_empty() && classes.all(|class| class == Some(requested))
+}
+
+fn own_claims(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<Arc<PersistentVolumeClaim>> {
+    caches
+        .claims
+        .select_by_metadata(cluster.namespace, |claim| {
+            has_label(claim, names::CLUSTER_UID, cluster.uid)
+        })
+}
+
+/// `kubectl replace` drops the annotations, so the pods count too.
+fn has_history(caches: &Caches, cluster: &RivvenCluster) -> bool {
+    let all = cluster.annotations();
+    let first = broker_pod(caches, ObjectKey::of(cluster), 0);
+    all.has(annotations::FORMED)
+        || all.has(annotations::ADOPT_VOLUMES)
+        || first.is_some_and(|it| pod::facts(&it).ready || pod::has_been_ready(&it))
+}
+
+fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {
+    let key = ObjectKey::of(cluster);
+    let claim = caches
+        .claims
+        .get(key.namespace, &names::claim(key.name, 0))?;
+    let later = pod::time(&broker_pod(caches, key, 0)?.creation_timestamp()?)
+        - pod::time(&claim.creation_timestamp()?);
+    let has_run =
+        canary::recorded(cluster).created || cluster.annotations().has(annotations::FORMED);
+    Some(fsm::rollback::is_first_pod(later, has_run))
+}
+
+async fn read_stateful_set(
+    caches: &Caches,
+    reader: &Reader,
+    cluster: &RivvenCluster,
+    key: ObjectKey<'_>,
+) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
+    let name = names::stateful_set(key.name);
+    match caches.stateful_sets.get(key.namespace, &name) {
+        Some(set) => Ok(Some(set)),
+        // The finalizer is added before anything is created, so there is nothing to read yet.
+        None if !has_finalizer(cluster) => Ok(None),
+        // The cache has only objects with the operator's labels, which a foreign one may lack.
+        None => Ok(reader
+            .get::<StatefulSet>(key.namespace, &name)
+            .await?
+            .map(Arc::new)),
+    }
+}
+
+impl LiveCluster<'_> {
+    /// The StatefulSet as JSON, if the cluster controls it.
+    pub(crate) fn own_set(&self) -> Option<&Value> {
+        self.live_set
+            .as_ref()
+            .filter(|_| self.stateful_set.is_some())
+    }
+
+    pub(crate) fn own_map(&self) -> Option<&Value> {
+        self.config_map
+            .as_ref()
+            .filter(|map| !is_foreign(map, self.key.uid))
+    }
+
+    /// Returns an annotation that is kept beside the history.
+    pub(crate) fn recorded<E: Encoding>(&self, annotation: Annotation<E>) -> E::Loaded<'_> {
+        let copy = self.own_map().filter(|_| self.history.accepted.is_some());
+        self.own_set().or(copy).unwrap_or(&Value::Null)["metadata"]["annotations"].load(annotation)
+    }
+
+    /// Returns the accepted spec, or the requested one if none was accepted yet.
+    pub(crate) fn running(&self) -> &Revision {
+        self.history.accepted.as_ref().unwrap_or(&self.requested)
+    }
+
+    /// Returns every spec that may be in force after this reconcile.
+    /// Each comes with whether its brokers read users and roles themselves.
+    pub(crate) fn specs(&self) -> impl Iterator<Item = (&RivvenClusterSpec, bool)> {
+        let History {
+            accepted, proven, ..
+        } = &self.history;
+        [Some(&self.requested), accepted.as_ref(), proven.as_ref()]
+            .into_iter()
+            .flatten()
+            .map(|revision| (&*revision.spec, !revision.proxy_checks_logins()))
+    }
+
+    pub(crate) fn creates_placeholders(&self) -> bool {
+        self.own_set().is_some_and(|set| {
+            set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] == NO_VOLUME
+        })
+    }
+
+    pub(crate) fn has_confirmed_open(&self, logins_ended: i64) -> bool {
+        self.cluster.annotations().load(annotations::CONFIRM_OPEN) == Some(logins_ended)
+    }
+
+    pub(crate) fn has_finalizer(&self) -> bool {
+        has_finalizer(self.cluster)
+    }
+
+    pub(crate) fn deletion(&self) -> Option<fsm::Deletion> {
+        let requested_at = pod::time(self.cluster.metadata.deletion_timestamp.as_ref()?);
+        Some(fsm::Deletion {
+            requested_at,
+            reclaim: policy(self.cluster.spec.storage.reclaim_policy),
+        })
+    }
+
+    /// Returns true if the cluster is marked as formed.
+    pub(crate) fn is_formed(&self) -> bool {
+        self.cluster
+            .annotations()
+            .load(annotations::FORMED)
+            .is_some_and(|uid| uid == self.key.uid)
+    }
+
+    /// Returns the maximum age of broker responses that scaling and replica moves allow.
+    pub(crate) fn freshness(&self) -> Freshness {
+        let (desired, running) = (self.cluster.spec.replicas, self.running().spec.replicas);
+        let scales = running != desired
+            || self
+                .stateful_set
+                .as_ref()
+                .is_some_and(|set| set.replicas != running);
+        if desired < running {
+            // A scale-in is admitted only once, so it must see a topic that was just created.
+            Freshness::Now
+        } else if scales || !self.moves.is_empty() {
+            Freshness::Recent
+        } else {
+            Freshness::Settled
+        }
+    }
+}
+
+pub(crate) const fn policy(policy: ReclaimPolicy) -> fsm::ReclaimPolicy {
+    match policy {
+        ReclaimPolicy::Retain => fsm::ReclaimPolicy::Retain,
+        ReclaimPolicy::Delete => fsm::ReclaimPolicy::Delete,
+    }
+}

@@ -1,0 +1,147 @@
+//! Builds the input of the guards on a spec.
+
+use kube::ResourceExt;
+use rivven_fsm::change::Proposal;
+use rivven_fsm::cluster as fsm;
+
+use crate::annotations::{self, Annotations};
+use crate::api::AuthMechanism;
+use crate::api::quantity::bytes;
+use crate::broker::capabilities;
+use crate::cluster::observe::brokers::BrokerReports;
+use crate::cluster::observe::cluster::LiveCluster;
+use crate::cluster::revision::Revision;
+use crate::observer::Known;
+
+/// Leaves out what depends on the objects that the spec refers to.
+pub(crate) fn candidate(
+    known: Known<'_>,
+    live: &LiveCluster<'_>,
+    reports: &BrokerReports,
+    proposal: &Proposal<'_, Revision>,
+) -> fsm::Candidate {
+    let requested = proposal.requested;
+    let mut spec = live.cluster.spec.requested(live.key.name);
+    spec.storage_bytes = bytes(&requested.spec.storage.size).unwrap_or(spec.storage_bytes);
+    if let Err(problem) = requested.check() {
+        spec.problems.push(format!(
+            "annotation {}: {problem}",
+            capabilities::ANNOTATION
+        ));
+    }
+    // The broker needs no users if the proxy verifies client certificates or checks logins.
+    let auth = &requested.spec.auth;
+    let by_certificate = auth.mechanism == Some(AuthMechanism::Mtls) && !auth.rbac.enabled;
+    if requested.has_proxy() && by_certificate || requested.proxy_checks_logins() {
+        spec.auth = false;
+    }
+    let accepted = live.history.accepted.as_ref();
+    // Logins that have ended without a confirmation can be put back as they were.
+    let is_revert = live
+        .recorded(annotations::LOGINS_ENDED)
+        .is_some_and(|it| !live.has_confirmed_open(it));
+    let has_served = |it: &Revision| live.has_history || !it.capabilities().clustering;
+    let has_open_clients =
+        accepted.is_some_and(|it| has_served(it) && !it.proxy_checks_logins()) && !is_revert;
+    let mut can = requested.capabilities();
+    if let Some(version) = proposal.version
+        && !capabilities::capabilities(version).clustering
+    {
+        can = capabilities::capabilities(version);
+        spec.version = format!("{} ({version})", spec.version);
+    }
+    spec.problems
+        .extend(requested.spec.login_problems(can, has_open_clients));
+    let factors = requested.spec.factors_of_one_broker();
+    if spec.replicas > 1 && !can.clustering && !factors.is_empty() {
+        spec.unsupported
+            .push(format!("for one broker, also set {}", factors.join(", ")));
+    }
+    spec.unsupported.extend(unsupported(known, live, requested));
+    let clusters = match &live.history.accepted {
+        Some(accepted) => accepted.capabilities().clustering,
+        None => can.clustering,
+    };
+    let version = live.cluster.spec.release();
+    let is_safe_downgrade = fsm::rollback::is_safe_downgrade(
+        (live.running().spec.release(), version),
+        live.history.upgrade_from.as_ref(),
+        live.is_first_pod,
+        &reports.brokers,
+    );
+    let mut running = proposal.running.map(|it| it.spec.requested(live.key.name));
+    if let Some(running) = running.as_mut().filter(|_| live.keeps_storage_class) {
+        running.storage_class.clone_from(&spec.storage_class);
+    }
+    fsm::Candidate {
+        accepted: running,
+        not_allowed: known.settings.allowed.refused_of_cluster(&requested.spec),
+        halted: proposal.halted.map(str::to_owned),
+        clusters,
+        partitions: if live.is_formed() {
+            reports.partitions.clone()
+        } else {
+            before_formation(reports)
+        },
+        moves: live.moves.clone(),
+        provisioned_bytes: provisioned(&reports.brokers),
+        forced_version: if is_safe_downgrade {
+            Some(version.to_owned())
+        } else {
+            live.cluster
+                .annotations()
+                .load(annotations::FORCE_VERSION)
+                .cloned()
+        },
+        ..fsm::Candidate::first(spec, can)
+    }
+}
+
+/// Returns the reasons why the brokers or this operator cannot carry out the requested spec.
+fn unsupported(known: Known<'_>, live: &LiveCluster<'_>, requested: &Revision) -> Vec<String> {
+    let spec = &requested.spec;
+    let without_restore = capabilities::without_restore(spec.release());
+    let mut all = Vec::new();
+    if spec.restore_from.is_some() && live.history.accepted.is_none() {
+        all.extend(without_restore.clone());
+        if known.settings.backup_image.is_none() && !known.plan_only {
+            all.push("restoreFrom: this operator does not know the image that writes volumes: start it with --backup-image, as its chart does".to_owned());
+        }
+    }
+    if spec.storage.rebuild.is_some()
+        && (without_restore.is_some() || requested.capabilities().clustering)
+    {
+        all.push("storage.rebuild: volumes can be written only for a single broker of Rivven 0.0.22; remove the field".to_owned());
+    }
+    let lacks_image =
+        requested.variant.proxy_image.is_none() && known.settings.backup_image.is_none();
+    if requested.has_proxy() && lacks_image && !known.plan_only {
+        all.push("this operator does not know the image of the proxy, which TLS and logins need: start it with --backup-image, as its chart does".to_owned());
+    }
+    all
+}
+
+/// Returns the partitions of a cluster that is not marked as formed. There are none while the
+/// founder, which is bootstrapped first, is no member, so even unreachable brokers may be removed.
+fn before_formation(reports: &BrokerReports) -> fsm::Partitions {
+    let first = reports
+        .brokers
+        .iter()
+        .find(|broker| broker.ordinal == fsm::formation::FOUNDER);
+    match first.map(|broker| &broker.answer) {
+        Some(fsm::Answer::Reported {
+            membership: fsm::Membership::Unknown,
+            ..
+        }) => fsm::Partitions::Known([].into()),
+        _ => reports.partitions.clone(),
+    }
+}
+
+/// Returns the largest capacity among the volumes that are known to belong to the cluster.
+fn provisioned(brokers: &[fsm::Broker]) -> Option<u64> {
+    let claims = brokers.iter().filter_map(|broker| broker.claim.as_ref());
+    claims
+        .filter(|claim| claim.ours)
+        .filter_map(|claim| claim.capacity)
+        .max()
+}

@@ -1,0 +1,293 @@
+//! Renders the desired objects of the spec in force. Reads only caches.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kube::ResourceExt;
+use rivven_fsm::change::{Choice, Workload};
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
+use rivven_fsm::cluster::{self as fsm, Object};
+use serde_json::{Value, json};
+
+use super::access::{self, Access};
+use super::acls::add_acls;
+use super::resize::Resizable;
+use super::workload::BrokerPods;
+use crate::annotations::{self, Annotations};
+use crate::api::quantity::bytes;
+use crate::api::{RivvenClusterSpec, TlsSpec};
+use crate::cluster::observe::brokers::BrokerReports;
+use crate::cluster::observe::cluster::LiveCluster;
+use crate::cluster::observe::live::cached_object;
+use crate::cluster::revision::Revision;
+use crate::cluster::{history, render};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::merge;
+use crate::k8s::pod::RESTARTED;
+use crate::k8s::pod_spec::Template;
+use crate::names;
+use crate::observer::Known;
+use crate::shared::brokers::broker_pod;
+use crate::shared::certificate::proxy_tls;
+
+/// The desired objects. Empty if no spec is in force or the cluster is being deleted.
+#[derive(Default)]
+pub(crate) struct DesiredObjects {
+    pub(crate) objects: BTreeMap<Object, Value>,
+    /// The risks of running pods of an older generation, until the brokers restart.
+    pub(crate) outdated: Option<fsm::Outdated>,
+    pub(crate) resizable: Option<Resizable>,
+    pub(crate) access: Access,
+}
+
+impl DesiredObjects {
+    /// Keeps a surplus `ServiceMonitor` recorded on the ConfigMap while it `may_exist`.
+    pub(crate) fn with_surplus_monitor(mut self, may_exist: bool) -> Self {
+        if may_exist && let Some(map) = self.objects.get_mut(&Object::ConfigMap) {
+            map["metadata"]["annotations"]
+                .store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
+        }
+        self
+    }
+}
+
+/// Returns the desired volume size: from the spec in force, from automatic expansion or from a rebuild.
+pub(crate) fn storage_bytes(
+    live: &LiveCluster<'_>,
+    spec: &RivvenClusterSpec,
+    brokers: &[fsm::Broker],
+) -> u64 {
+    let requested = bytes(&spec.storage.size).unwrap_or(0);
+    let size = fsm::storage::size(
+        requested,
+        spec.auto_expand().as_ref(),
+        spec.replicas,
+        brokers,
+    );
+    match live.rebuild {
+        Stage::Rebuilding { bytes, .. } => size.max(bytes),
+        _ => size,
+    }
+}
+
+pub(crate) fn render(
+    pods: &BrokerPods<'_>,
+    choice: &Choice<Revision>,
+    storage_bytes: u64,
+) -> DesiredObjects {
+    let BrokerPods {
+        known,
+        live,
+        reports,
+        ..
+    } = *pods;
+    let (Some(revision), None) = (&choice.in_force, live.deletion()) else {
+        return DesiredObjects::default();
+    };
+    let input = pods.input(revision);
+    let carry_over = carry_over(live, storage_bytes);
+    let mut pod = pods.template(revision);
+    if carry_over.is_none()
+        && let Some(at) = restarted_by_kubectl(known.caches, live, reports)
+    {
+        pod.metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(RESTARTED.to_owned(), at);
+    }
+    let access = access::resolve(known, live, &reports.brokers, revision);
+    let mut objects = with_access(&access, &pod, &input);
+    objects.retain(|object, _| known.settings.allowed.has(*object));
+    if revision.variant.trimmer_image.is_some() {
+        render::trimmer::publish_unready_pod(&mut objects);
+    }
+    if let Some(set) = objects.get_mut(&Object::StatefulSet) {
+        adjust(set, revision, live, reports, storage_bytes);
+    }
+    let resizable = record_history(&mut objects, pods, choice);
+    if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
+        && let Some(namespace) = operator_namespace(known, live.key)
+    {
+        render::admit_operator_of(&namespace, policy);
+    }
+    if let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget)
+        && reports
+            .brokers
+            .iter()
+            .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
+    {
+        // Stopping the broker would delete its volume, so block node drains too.
+        budget["spec"]["maxUnavailable"] = json!(0);
+        // A pod without its trimmer is not ready either.
+        budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+    }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap)
+        && let Some(carry_over) = carry_over
+    {
+        map["metadata"]["annotations"].store(annotations::REPLACED, &carry_over);
+    }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap)
+        && input.capabilities.acls
+        && input.spec.auth.enabled
+    {
+        add_acls(known.caches, known.memory, live.cluster, map);
+    }
+    if let Some(map) = objects.get_mut(&Object::ConfigMap) {
+        keep_served_certificate(known.caches, live.key, &revision.spec.tls, map);
+    }
+    let risks = revision.risks(&input);
+    let restart = names::restart_command(input.namespace, input.name);
+    DesiredObjects {
+        objects,
+        resizable,
+        access,
+        outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
+    }
+}
+
+fn with_access(
+    access: &Access,
+    pod: &Template,
+    input: &render::Input<'_>,
+) -> BTreeMap<Object, Value> {
+    let mut spec = Cow::Borrowed(input.spec);
+    if let Some(held) = &access.held {
+        held.apply_to(spec.to_mut(), input.closed);
+    }
+    let mut objects = render::cluster_with(
+        pod,
+        &render::Input {
+            spec: &spec,
+            ..*input
+        },
+    );
+    for object in [Object::ConfigMap, Object::StatefulSet] {
+        objects.entry(object).and_modify(|it| access.annotate(it));
+    }
+    objects
+}
+
+/// Adds the annotations of the spec history, and returns the revisions that can be resized.
+fn record_history(
+    objects: &mut BTreeMap<Object, Value>,
+    pods: &BrokerPods<'_>,
+    choice: &Choice<Revision>,
+) -> Option<Resizable> {
+    let live = pods.live;
+    let recorded = live.recorded(Resizable::ANNOTATION);
+    let brokers = &pods.reports.brokers;
+    let resizable = Resizable::next(
+        recorded.as_ref(),
+        live.own_set(),
+        objects.get(&Object::StatefulSet)?,
+        brokers,
+    );
+    // A completed resize proves a spec, as a completed rollout does.
+    let resized = recorded
+        .filter(|_| resizable.is_some())
+        .zip(live.own_set())
+        .and_then(|(recorded, set)| {
+            let current = set["status"]["updateRevision"].as_str()?;
+            let (brokers, pending) =
+                recorded.compare(pods.known, live.key, set, current, brokers.clone());
+            pending.is_empty().then_some(brokers)
+        });
+    let next = choice.next_history(
+        pods,
+        live.stateful_set.as_ref(),
+        resized.as_ref().unwrap_or(brokers),
+    );
+    // The ConfigMap needs it too, because the StatefulSet is recreated after a volume expansion.
+    for object in [Object::ConfigMap, Object::StatefulSet] {
+        if let Some(object) = objects.get_mut(&object) {
+            history::write(object, &next);
+            object["metadata"]["annotations"].store_any(Resizable::ANNOTATION, resizable.as_ref());
+        }
+    }
+    resizable
+}
+
+/// Keeps the running proxy's certificate in the desired ConfigMap while a change of `tls` waits for
+/// its restart, because backups and workers take their CA from there.
+fn keep_served_certificate(
+    caches: &Caches,
+    key: ObjectKey<'_>,
+    desired: &TlsSpec,
+    map: &mut Value,
+) {
+    let served = broker_pod(caches, key, 0).as_deref().and_then(proxy_tls);
+    if served.is_none_or(|served| served == desired.resolved(key.name)) {
+        return;
+    }
+    let live = cached_object(caches, key, Object::ConfigMap).unwrap_or_default();
+    for file in [names::AUTHORITIES_KEY, names::CERTIFICATE_KEY] {
+        if let Some(content) = live["data"].get(file) {
+            map["data"][file] = content.clone();
+        }
+    }
+}
+
+/// Returns the time of the last `kubectl rollout restart` from the pods, if they were orphaned. A
+/// recreated StatefulSet without that annotation would restart them again.
+fn restarted_by_kubectl(
+    caches: &Caches,
+    live: &LiveCluster<'_>,
+    reports: &BrokerReports,
+) -> Option<String> {
+    let brokers = reports.brokers.iter().filter(|_| live.live_set.is_none());
+    let pods = brokers.filter_map(|broker| broker_pod(caches, live.key, broker.ordinal));
+    pods.filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
+        .max()
+}
+
+/// Returns the operator's namespace. In plan-only mode, reads it from the live network policy.
+fn operator_namespace(known: Known<'_>, cluster: ObjectKey<'_>) -> Option<Arc<str>> {
+    if !known.plan_only {
+        return known.settings.namespace.clone();
+    }
+    let policy = cached_object(known.caches, cluster, Object::NetworkPolicy)?;
+    render::operator_of(&policy).map(Arc::from)
+}
+
+/// Returns the fields that a replacement StatefulSet inherits. They are recorded on the ConfigMap
+/// before the old one is deleted, because the operator may restart in between.
+fn carry_over(live: &LiveCluster<'_>, storage_bytes: u64) -> Option<Value> {
+    match (live.own_set(), &live.stateful_set) {
+        (Some(own), Some(set)) if !set.deleting => {
+            let is_replaced = set.claim_bytes != storage_bytes
+                || live.creates_placeholders() != (live.rebuild != Stage::Off);
+            is_replaced.then(|| merge::carry_over(own))
+        }
+        _ => live.own_map()?["metadata"]["annotations"].load(annotations::REPLACED),
+    }
+}
+
+/// Adjusts the desired StatefulSet to the live pods, volume size and template.
+fn adjust(
+    set: &mut Value,
+    revision: &Revision,
+    live: &LiveCluster<'_>,
+    reports: &BrokerReports,
+    storage_bytes: u64,
+) {
+    // A recreated StatefulSet must adopt all running brokers.
+    let running = reports.brokers.iter().filter(|broker| broker.pod.is_some());
+    let end = running.map(|broker| broker.ordinal + 1).max().unwrap_or(0);
+    set["spec"]["replicas"] = json!(end.max(revision.spec.replicas));
+    if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
+        let claim = &mut set["spec"]["volumeClaimTemplates"][0]["spec"];
+        claim["resources"]["requests"]["storage"] = json!(fsm::quantity(storage_bytes));
+    }
+    if live.rebuild != Stage::Off {
+        set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] = json!(NO_VOLUME);
+    }
+    // The operator was downgraded and cannot render this generation of the template.
+    if let Some(own) = live
+        .own_set()
+        .filter(|_| revision.variant.is_of_a_newer_operator())
+    {
+        set["spec"]["template"] = own["spec"]["template"].clone();
+    }
+}

@@ -1,0 +1,200 @@
+//! Renders and compares the revisions of a cluster for [`rivven_fsm::change`].
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::change::{Logins, Network, Proposal, Revision as _, Workload};
+use rivven_fsm::cluster as fsm;
+use serde_json::json;
+
+use super::admission;
+use super::certificate::{self, Verdict};
+use super::resize::without_sizes;
+use crate::annotations::{self, Annotations};
+use crate::api::reach::Reach;
+use crate::api::{AuthMechanism, RivvenClusterSpec, TlsSpec};
+use crate::cluster::observe::brokers::BrokerReports;
+use crate::cluster::observe::cluster::LiveCluster;
+use crate::cluster::observe::references::References;
+use crate::cluster::render;
+use crate::cluster::revision::Revision;
+use crate::k8s::compare;
+use crate::k8s::pod_spec::Template;
+use crate::names;
+use crate::observer::Known;
+use crate::shared::pod_check::fields_that_change;
+
+/// Everything that the pod of a revision, and its admission, depend on.
+pub(crate) struct BrokerPods<'a> {
+    pub known: Known<'a>,
+    pub live: &'a LiveCluster<'a>,
+    pub reports: &'a BrokerReports,
+    references: &'a References<'a>,
+    /// Without the spec and its certificate.
+    base: render::Input<'a>,
+    /// The requested spec's comes first.
+    certificates: Vec<(&'a TlsSpec, Verdict)>,
+}
+
+impl<'a> BrokerPods<'a> {
+    pub(crate) fn new(
+        known: Known<'a>,
+        live: &'a LiveCluster<'a>,
+        reports: &'a BrokerReports,
+        references: &'a References<'a>,
+        now: DateTime<Utc>,
+    ) -> Self {
+        let key = live.key;
+        let domain = &known.settings.domain;
+        let in_use = certificate::in_use(live.own_set(), live.config_map.as_ref());
+        let host = |ordinal| names::host(key.name, key.namespace, ordinal, domain);
+        let mut certificates: Vec<(&TlsSpec, _)> = Vec::new();
+        for (spec, _) in live.specs() {
+            if certificates.iter().all(|(tls, _)| **tls != spec.tls) {
+                let read = references.certificate(spec);
+                let verdict =
+                    certificate::validate(read, (key.name, spec), host, in_use.as_ref(), now);
+                certificates.push((&spec.tls, verdict));
+            }
+        }
+        let annotations = kube::ResourceExt::annotations(live.cluster);
+        let base = render::Input {
+            name: key.name,
+            namespace: key.namespace,
+            uid: key.uid,
+            spec: &live.cluster.spec,
+            closed: live.closed,
+            capabilities: live.running().capabilities(),
+            domain,
+            restarted_at: annotations
+                .load(annotations::RESTARTED_AT)
+                .map(String::as_str),
+            certificate: None,
+            rules: &references.hashes,
+        };
+        Self {
+            known,
+            live,
+            reports,
+            references,
+            base,
+            certificates,
+        }
+    }
+
+    /// From now on, renders the request for a restart that the live template has.
+    pub(crate) fn hold_restart(&mut self) {
+        if let Some(set) = self.live.own_set() {
+            self.base.restarted_at = set["spec"]["template"]["metadata"]["annotations"]
+                .load(annotations::RESTARTED_AT)
+                .map(String::as_str);
+        }
+    }
+
+    pub(crate) fn certificate(&self, spec: &RivvenClusterSpec) -> &Verdict {
+        let found = self.certificates.iter().find(|(tls, _)| **tls == spec.tls);
+        &found.unwrap_or(&self.certificates[0]).1
+    }
+
+    pub(crate) fn input<'b>(&'b self, revision: &'b Revision) -> render::Input<'b> {
+        let certificate = self.certificate(&revision.spec).material.as_ref();
+        revision.input(&render::Input {
+            certificate,
+            ..self.base
+        })
+    }
+}
+
+impl Workload for BrokerPods<'_> {
+    type Revision = Revision;
+    type Template = Template;
+
+    fn template(&self, revision: &Revision) -> Template {
+        revision.pod(&self.input(revision))
+    }
+
+    fn hash(&self, revision: &Revision) -> String {
+        compare::hash(&json!(self.template(revision)))
+    }
+
+    fn restarts(&self, accepted: &Revision, next: &Revision) -> bool {
+        let mut before = self.template(accepted);
+        let after = if next.has_same_spec(accepted) {
+            before.clone()
+        } else {
+            self.template(next)
+        };
+        // The running pods have the inputs of their own time, such as an earlier certificate.
+        if let (Some(set), Some(annotations)) =
+            (self.live.own_set(), &mut before.metadata.annotations)
+        {
+            let live = &set["spec"]["template"]["metadata"]["annotations"];
+            for key in render::NOTES {
+                annotations.remove(key);
+                annotations.extend(live[key].as_str().map(|it| (key.to_owned(), it.to_owned())));
+            }
+        }
+        after != before && without_sizes(&json!(after)) != without_sizes(&json!(before))
+    }
+
+    fn changed_fields(&self, before: &Revision, after: &Revision) -> Vec<String> {
+        fields_that_change(&before.spec, &after.spec, |spec| {
+            self.template(&Revision {
+                spec: spec.clone(),
+                ..after.clone()
+            })
+        })
+    }
+
+    fn admit(&self, proposal: &Proposal<'_, Revision>) -> fsm::Admission {
+        let spec = &self.live.cluster.spec;
+        let certificate = self.certificate(spec);
+        let candidate = fsm::Candidate {
+            prerequisites: self
+                .references
+                .prerequisites(spec, certificate.missing.clone()),
+            certificate_problem: certificate.problem.clone(),
+            certificate_divides: certificate.trust_error.clone(),
+            ..admission::candidate(self.known, self.live, self.reports, proposal)
+        };
+        fsm::admit(
+            &candidate.restarting_if_never_formed(&self.reports.brokers, self.live.has_history),
+        )
+    }
+
+    fn network(&self, revision: &Revision) -> Network {
+        Reach::of(&revision.spec, self.live.closed).network()
+    }
+
+    fn logins(&self, revision: &Revision) -> Option<Logins> {
+        let auth = &revision.spec.auth;
+        let mut logins = Logins::default();
+        logins.by_certificate = auth.mechanism == Some(AuthMechanism::Mtls);
+        logins.has_rules = auth.rbac.enabled;
+        logins.is_audited = auth.is_audited();
+        revision.spec.needs_logins().then_some(logins)
+    }
+
+    fn set_network(&self, target: &mut Revision, newer: &Revision, network: Network) {
+        let reach = Reach::of(&target.spec, self.live.closed).limited_to(network);
+        target
+            .spec
+            .network_policy
+            .clone_from(&newer.spec.network_policy);
+        reach.apply_to(&mut target.spec, self.live.closed);
+    }
+
+    fn set_logins(&self, target: &mut Revision, newer: &Revision, logins: Logins) {
+        let before = std::mem::replace(&mut target.spec.auth, newer.spec.auth.clone());
+        let auth = &mut target.spec.auth;
+        auth.rbac.enabled = logins.has_rules;
+        if auth.is_audited() != logins.is_audited {
+            auth.mode = before.mode;
+        }
+    }
+
+    fn set_retention(&self, target: &mut Revision, newer: &Revision) {
+        let spec = &mut target.spec;
+        spec.storage.clone_from(&newer.spec.storage);
+        spec.config.log_retention_hours = newer.spec.config.log_retention_hours;
+        spec.config.log_retention_bytes = newer.spec.config.log_retention_bytes;
+    }
+}

@@ -1,0 +1,200 @@
+//! A spec with everything else that its pod template is rendered from.
+
+use std::borrow::Cow;
+
+use rivven_fsm::change::{
+    self, Feature, Generation, Need, Needs, Optional, Revision as _, Variant,
+};
+use rivven_fsm::cluster::rollback::Release;
+use rivven_fsm::cluster::{self as fsm, Capabilities};
+use serde::{Deserialize, Serialize};
+
+use crate::api::RivvenClusterSpec;
+use crate::api::common::reference;
+use crate::broker::capabilities::{may_need_workarounds, proxy_knows_protocol};
+use crate::broker::{as_reported, capabilities, capabilities_of};
+use crate::cluster::render;
+use crate::k8s::pod_spec::Template;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Revision {
+    /// It is boxed, because revisions are held across awaits.
+    #[serde(flatten)]
+    pub(super) spec: Box<RivvenClusterSpec>,
+    /// The value of [`capabilities::ANNOTATION`] at that time. It is kept because restarting clustered brokers
+    /// with a different `clustering` capability would turn them into unrelated stores.
+    #[serde(
+        rename = "capabilities",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) overrides: Option<String>,
+    #[serde(flatten)]
+    pub(super) variant: Variant,
+}
+
+impl change::Revision for Revision {
+    fn variant(&self) -> &Variant {
+        &self.variant
+    }
+
+    fn variant_mut(&mut self) -> &mut Variant {
+        &mut self.variant
+    }
+
+    fn has_same_spec(&self, other: &Self) -> bool {
+        self.spec == other.spec && self.overrides == other.overrides
+    }
+
+    fn release(&self) -> Release<'_> {
+        Release::new(&self.spec.image, self.spec.release(), self.spec.replicas)
+    }
+
+    fn image_to_run(&self) -> Option<String> {
+        Some(reference(&self.spec.image, &self.spec.version))
+    }
+
+    fn needs(&self) -> Needs {
+        let spec = &self.spec;
+        let broker = self.capabilities();
+        let mut needs = Needs::default();
+        if spec.has_proxy(broker) {
+            needs.proxy = Need::Required;
+        } else if spec.has_default_proxy(broker) {
+            needs.proxy = Need::ByDefault;
+        }
+        // Such a broker never replays its write-ahead log. A spec asks for the trimmer by giving its size.
+        if !broker.crash_safe_records && !broker.clustering {
+            needs.trimmer = spec
+                .trimmer_resources()
+                .map_or(Need::ByDefault, |_| Need::Required);
+            needs.check = may_need_workarounds(spec.release());
+        }
+        needs.launcher = self.has_known_entry_point();
+        needs.has_opted_out = spec.disables_proxy();
+        needs.proxy_can_protect = spec.proxy_can_protect(broker);
+        needs.proxy_can_check_logins = spec.proxy_can_inspect(broker);
+        needs
+    }
+}
+
+impl Revision {
+    /// Returns the brokers' capabilities, or the error in the annotation.
+    pub(super) fn check(&self) -> Result<Capabilities, String> {
+        capabilities_of(
+            self.spec.release(),
+            self.spec.replicas,
+            self.overrides.as_deref(),
+        )
+    }
+
+    /// Returns the capabilities according to the spec. Ignores an invalid annotation.
+    pub(super) fn capabilities(&self) -> Capabilities {
+        self.check()
+            .unwrap_or_else(|_| capabilities(self.spec.release()))
+    }
+
+    /// Returns the capabilities, using the brokers' reported versions if the spec is inconclusive.
+    pub(super) fn as_reported(&self, brokers: &[fsm::Broker]) -> Capabilities {
+        let versions = brokers.iter().filter_map(|broker| match &broker.answer {
+            fsm::Answer::Reported { version, .. } => Some(version.as_str()),
+            _ => None,
+        });
+        as_reported(
+            self.capabilities(),
+            self.spec.release(),
+            versions,
+            self.overrides.as_deref(),
+        )
+    }
+
+    pub(super) fn has_proxy(&self) -> bool {
+        self.spec.has_proxy(self.capabilities())
+    }
+
+    /// Returns true for the published image of 0.0.22, also from a mirror that keeps its path. The entry
+    /// point of any other image, or of a tag that moves, may do more than run the broker.
+    fn has_known_entry_point(&self) -> bool {
+        let path = self.spec.image.split_once("/hupe1980/rivvend");
+        path.is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with([':', '@']))
+            && proxy_knows_protocol(self.spec.release())
+    }
+
+    /// Client certificates alone are a setting of TLS.
+    pub(super) fn has_logins(&self) -> bool {
+        self.proxy_checks_logins() || self.spec.auth.enabled && !self.has_proxy()
+    }
+
+    pub(super) fn proxy_checks_logins(&self) -> bool {
+        self.spec.proxy_checks_logins(self.capabilities())
+    }
+
+    /// Returns the render input for this revision.
+    pub(super) fn input<'a>(&'a self, of: &render::Input<'a>) -> render::Input<'a> {
+        render::Input {
+            spec: &self.spec,
+            capabilities: self.capabilities(),
+            ..*of
+        }
+    }
+
+    /// Renders the pod template.
+    pub(super) fn pod(&self, input: &render::Input<'_>) -> Template {
+        self.at(self.variant.generation, input)
+    }
+
+    fn at(&self, generation: Generation, input: &render::Input<'_>) -> Template {
+        let input = self.input(input);
+        let mut spec = Cow::Borrowed(input.spec);
+        if generation.has(Feature::Workarounds) {
+            if self.optional_image(Optional::Proxy).is_some() {
+                render::proxy::request_by_default(spec.to_mut());
+            }
+        } else if spec.requests_proxy() && !spec.proxy_can_inspect(input.capabilities) {
+            // Earlier releases refused this with `latest`, and their upgrade must not restart the broker.
+            spec.to_mut().sidecars.get_or_insert_default().proxy_enabled = false;
+        }
+        let mut pod = render::broker(
+            generation,
+            &render::Input {
+                spec: &spec,
+                ..input
+            },
+        );
+        if let Some(image) = &self.variant.proxy_image {
+            render::proxy::set_image(&mut pod, image);
+        }
+        if let Some(image) = &self.variant.trimmer_image
+            && generation.has(Feature::Trimmer)
+        {
+            render::trimmer::add(&mut pod, &self.spec, image);
+        }
+        if let Some(image) = &self.variant.check_image
+            && generation.has(Feature::VolumeCheck)
+        {
+            render::trimmer::add_check(&mut pod, &self.spec, image);
+            if generation.has(Feature::Launcher) {
+                render::trimmer::count_files(
+                    &mut pod,
+                    self.has_known_entry_point() && !self.variant.omits_launcher,
+                );
+            }
+        }
+        pod
+    }
+
+    /// Returns the risks of lacking each later generation that changes this cluster's template.
+    pub(super) fn risks(&self, input: &render::Input<'_>) -> Vec<&'static str> {
+        let mut later = self.variant.generation.later().peekable();
+        if later.peek().is_none() {
+            return Vec::new();
+        }
+        let complete = self.with_image("");
+        let mut now = complete.pod(input);
+        let matters = |(generation, _): &(Generation, _)| {
+            let next = complete.at(*generation, input);
+            std::mem::replace(&mut now, next.clone()) != next
+        };
+        later.filter(matters).filter_map(|(_, risk)| risk).collect()
+    }
+}

@@ -1,0 +1,285 @@
+//! Puts together what is known of a cluster, in this order:
+//!
+//! | Stage | Result | Waits for |
+//! |---|---|---|
+//! | `observe` | its objects and their history, what its specs refer to, and what the brokers report | the API server, the brokers |
+//! | `rivven_fsm::change` | the revision in force | |
+//! | `checks` | the answers that this choice asks for | the API server, a Job |
+//! | `resolve`, `render` | the desired objects | |
+//! | `observe` | how the live objects differ, and the state of volumes, restore and node | the API server, the kubelets |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use kube::ResourceExt;
+use rivven_fsm::change::Choice;
+use rivven_fsm::cluster::{self as fsm, Object};
+use serde_json::Value;
+
+use super::checks;
+use super::observe::brokers::{list_members, query_brokers};
+use super::observe::cluster::{LiveCluster, policy};
+use super::observe::dependents::list_dependents;
+use super::observe::monitor::compare_monitor;
+use super::observe::objects::compare_objects;
+use super::observe::references::read_references;
+use super::observe::restore::observe_restore_job;
+use super::observe::{cluster as live_cluster, node, proxy, rebuild, trimmer, volumes};
+use super::resolve::objects::{self, DesiredObjects};
+use super::resolve::workload::BrokerPods;
+use super::resolve::{request, resize};
+use super::revision::Revision;
+use crate::annotations::{self, Annotations};
+use crate::api::RivvenCluster;
+use crate::broker::{BrokerAddress, Login, Member, Token};
+use crate::k8s::caches::Caches;
+use crate::k8s::error::ObserveError;
+use crate::k8s::explain::explain_brokers;
+use crate::k8s::merge;
+use crate::k8s::status::CommonStatus;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_pod;
+
+/// The observed state of a cluster, and the data that its steps need.
+pub struct ClusterView {
+    /// The input of the decision.
+    pub observation: fsm::Observation,
+    /// The other input of the decision.
+    pub operations: fsm::Operations,
+    /// The objects rendered from the spec in force.
+    pub desired: BTreeMap<Object, Value>,
+    /// The live objects that they were compared with, with their `resourceVersion`.
+    pub live: BTreeMap<Object, Value>,
+    /// The member and the address of each desired or existing broker, by ordinal.
+    pub members: Vec<(Member, BrokerAddress)>,
+    /// The desired volume claim to restore a backup to.
+    pub volume: Option<Value>,
+    /// What a completed rebuild could not restore.
+    pub lost: Option<String>,
+    /// The token of the brokers' admin API.
+    pub token: Option<Token>,
+    /// The operator's broker login, to be stored with the token.
+    pub login: Option<Login>,
+    /// Clients in other namespaces are denied unless the spec lists them.
+    pub closed: bool,
+    /// The hash of the requested spec's pod template.
+    pub template: String,
+}
+
+/// Observes a cluster.
+pub async fn observe_cluster(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    now: DateTime<Utc>,
+) -> Result<ClusterView, ObserveError> {
+    // On the heap, because the state of all stages would be part of every caller's future.
+    Box::pin(observe_in_stages(observer, cluster, now)).await
+}
+
+async fn observe_in_stages(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    now: DateTime<Utc>,
+) -> Result<ClusterView, ObserveError> {
+    let live = live_cluster::read(observer, cluster).await?;
+    let key = live.key;
+    Box::pin(proxy::poll(observer, key, now)).await;
+    let references = read_references(&observer.reader, key, live.specs(), live.own_set()).await;
+    let reports = query_brokers(observer, &live).await;
+
+    let known = observer.known();
+    let request = request::request(known, &live);
+    let facts = request::facts(known, &live, &reports.brokers, now);
+    let mut pods = BrokerPods::new(known, &live, &reports, &references, now);
+    let (choice, check_job) =
+        Box::pin(checks::answer(observer, &pods, &request.revision, &facts)).await;
+    if choice.holds_restart {
+        pods.hold_restart();
+    }
+    let revision = choice.in_force.as_ref().unwrap_or(&live.requested);
+    let spec = &*revision.spec;
+    let storage_bytes = objects::storage_bytes(&live, spec, &reports.brokers);
+    let desired = objects::render(&pods, &choice, storage_bytes);
+
+    let (monitor, is_surplus) = compare_monitor(observer, key, &desired.objects).await;
+    let mut desired = desired.with_surplus_monitor(is_surplus);
+    let mut objects = compare_objects(
+        observer,
+        &live,
+        &references,
+        &reports,
+        spec,
+        &desired.objects,
+    )
+    .await;
+    let (rebuild, backup) = rebuild::observe(&observer.caches, &live, spec, now);
+    let input = pods.input(revision);
+    let set = desired.objects.get(&Object::StatefulSet);
+    let (restoring, restore_job) =
+        observe_restore_job(observer, &live, backup.as_ref(), &input, set, storage_bytes).await?;
+    objects.add(Object::ServiceMonitor, monitor, &mut desired.objects);
+    objects.add(Object::ImageCheckJob, check_job, &mut desired.objects);
+    objects.add(Object::RestoreJob, restore_job, &mut desired.objects);
+
+    let in_force = choice.in_force.as_ref().map(|it| &*it.spec);
+    let mut brokers = volumes::with_volumes(
+        observer,
+        &live,
+        in_force,
+        storage_bytes,
+        reports.brokers.clone(),
+        now,
+    )
+    .await?;
+    let set = live.stateful_set.as_ref();
+    explain_brokers(&observer.reader, &observer.memory, key, set, &mut brokers).await;
+    proxy::add_fault(&observer.caches, key, &mut brokers, now);
+    let (brokers, mut operations) = observe_operations(observer, &live, &desired, brokers);
+    operations.rebuild = rebuild;
+    operations.kept_size = request.kept_size;
+    operations.missing_restore_pod = restoring.missing_pod;
+    operations
+        .certificate
+        .clone_from(&pods.certificate(spec).validity);
+    Box::pin(node::observe(
+        observer,
+        &live,
+        &brokers,
+        &mut operations.rebuild,
+    ))
+    .await;
+
+    let mut observation = fsm::Observation {
+        restore: restoring.restore,
+        objects: objects.presences,
+        storage_bytes,
+        ..observation(&pods, &choice, brokers, now)
+    };
+    if let Some(set) = &mut observation.stateful_set {
+        set.outdated = desired.outdated;
+    }
+    Ok(ClusterView {
+        members: list_members(
+            &observer.settings,
+            key,
+            &reports.credentials,
+            &observation.brokers,
+        ),
+        observation,
+        operations,
+        desired: desired.objects,
+        live: objects.live,
+        volume: restoring.volume,
+        lost: restoring.lost,
+        token: objects.token,
+        login: objects.login,
+        closed: live.closed,
+        template: choice.rollout_id,
+    })
+}
+
+/// Also returns the brokers, because a pod that is resized in place counts as up to date.
+fn observe_operations(
+    observer: &Observer,
+    live: &LiveCluster<'_>,
+    desired: &DesiredObjects,
+    mut brokers: Vec<fsm::Broker>,
+) -> (Vec<fsm::Broker>, fsm::Operations) {
+    let mut operations = fsm::Operations::default();
+    operations.stopped = live.cluster.spec.stopped;
+    operations.is_access_pending = desired.access.is_pending || desired.access.held.is_some();
+    operations.logins_ended = desired.access.confirmation(live);
+    operations.trimmer = trimmer::observe(observer, live);
+    operations.without_resizer = volumes::without_resizer(&observer.caches, live.key, &brokers);
+    if let (Some(set), Some(live_set)) = (desired.objects.get(&Object::StatefulSet), live.own_set())
+    {
+        operations.same_template = merge::has_template(set, live_set);
+        if let (Some(resizable), Some(current)) = (
+            &desired.resizable,
+            live_set["status"]["updateRevision"].as_str(),
+        ) {
+            let set = resize::as_admitted(set, live_set);
+            (brokers, operations.resizes) =
+                resizable.compare(observer.known(), live.key, set, current, brokers);
+        }
+    }
+    (brokers, operations)
+}
+
+/// Returns true if a pod awaits a restart that a user requested regardless of maintenance windows.
+fn has_urgent_restart(caches: &Caches, live: &LiveCluster<'_>, brokers: &[fsm::Broker]) -> bool {
+    let annotations = live.cluster.annotations();
+    let requested = annotations.load(annotations::RESTARTED_AT);
+    let is_urgent = requested.is_some() && annotations.load(annotations::RESTART_NOW) == requested;
+    let mut pods = brokers
+        .iter()
+        .filter_map(|broker| broker_pod(caches, live.key, broker.ordinal));
+    pods.any(|pod| {
+        let own = pod.annotations();
+        (own.load(annotations::RESTART)
+            && own
+                .load(annotations::RESTART_NOW)
+                .is_some_and(|it| it == "true"))
+            || (is_urgent && pod.annotations().load(annotations::RESTARTED_AT) != requested)
+    })
+}
+
+/// Returns the observation without what depends on the desired objects.
+fn observation(
+    pods: &BrokerPods<'_>,
+    choice: &Choice<Revision>,
+    brokers: Vec<fsm::Broker>,
+    now: DateTime<Utc>,
+) -> fsm::Observation {
+    let live = pods.live;
+    let cluster = live.cluster;
+    let caches = pods.known.caches;
+    let deletion = live.deletion();
+    let spec = &choice.in_force.as_ref().unwrap_or(&live.requested).spec;
+    let certificate = pods.certificate(spec);
+    fsm::Observation {
+        seen_at: now,
+        recorded: cluster.phase(),
+        deletion,
+        finalizer: live.has_finalizer(),
+        paused: cluster.spec.paused,
+        adopt_volumes: cluster.annotations().load(annotations::ADOPT_VOLUMES),
+        windows: if has_urgent_restart(caches, live, &brokers) {
+            Vec::new()
+        } else {
+            spec.windows()
+        },
+        min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
+        replicas: spec.replicas,
+        rebalance: spec.rebalance,
+        exposure: spec.exposure(live.closed),
+        scale_in: policy(spec.storage.scale_in_policy),
+        storage_bytes: 0,
+        auto_expand: spec.auto_expand(),
+        certificate: spec.tls.enabled.then(|| fsm::Certificate {
+            awaited: certificate.awaited.clone(),
+            ends_soon: certificate.ends_soon,
+        }),
+        capabilities: match &choice.in_force {
+            Some(in_force) => in_force.as_reported(&brokers),
+            None => live.requested.capabilities(),
+        },
+        dependents: if deletion.is_some() {
+            list_dependents(caches, live.key)
+        } else {
+            Vec::new()
+        },
+        formed: live.is_formed(),
+        stateful_set: live.stateful_set.clone().map(|set| fsm::StatefulSet {
+            proven: choice.can_roll_back,
+            ..set
+        }),
+        restore: None,
+        moves: live.moves.clone(),
+        admission: choice.admission.clone(),
+        objects: Vec::new(),
+        partitions: pods.reports.partitions.clone(),
+        brokers,
+    }
+}

@@ -5,7 +5,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::render::Desired;
+use super::desired::Desired;
 use crate::annotations;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;

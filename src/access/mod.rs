@@ -3,10 +3,10 @@
 //!
 //! It is a separate controller, so that a revocation waits for no rollout, refused spec or pause.
 
+mod desired;
 mod execute;
 mod files;
 mod policy;
-mod render;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ async fn deliver(
     } else {
         access.waiting_since.get_or_insert_with(Instant::now);
     }
-    let desired = render::secret(ctx, cluster, access).await?;
+    let desired = desired::secret(ctx, cluster, access).await?;
 
     let mut delivery = Delivery::default();
     delivery.is_written = desired.is_written(&observer.memory, key.uid, access);

@@ -1,4 +1,5 @@
-//! Renders the access Secret: the policy, and what the operator needs to render it again.
+//! Reads the users and rules, and builds the access Secret: the policy, and what the operator needs to
+//! build it again.
 
 use rivven_broker_client::access::{Mode, Policy, hash};
 use rivven_fsm::cluster::Presence;

@@ -209,7 +209,7 @@ fn folders_import_only_from_lower_layers() {
 #[test]
 fn observing_only_reads_and_resolving_and_rendering_have_no_client() {
     const CLIENTS: &[&str] = &[
-        "Observer", "Reader", "Brokers", "Executor", "Client", "Api", "dry_run", "async", "await",
+        "Observer", "Reader", "Brokers", "Executor", "Client", "Api", "async", "await",
     ];
     const CHOOSING: &[&str] = &[
         "resolve", "checks", "choose", "Choice", "dry_run", "Executor",

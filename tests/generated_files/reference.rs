@@ -107,7 +107,7 @@ pub fn conditions() -> String {
     let mut text = format!(
         "{NOTE}# Conditions\n\nAn object has only the conditions that apply to it. If one does not have its normal status, look up its [reason](reasons.md). `Unknown` means that the operator could not check.\n\n| Type | Meaning when True | Normal status |\n|---|---|---|\n"
     );
-    let mut conditions = Vec::from_iter(rivven_fsm::later::all_condition_types());
+    let mut conditions: Vec<_> = rivven_fsm::later::all_condition_types().collect();
     conditions.sort_by_key(|condition| condition.name);
     for condition in conditions {
         let (name, meaning) = (condition.name, condition.meaning.trim());

@@ -168,7 +168,7 @@ async fn a_node_that_only_lacks_the_label_of_its_driver_is_not_dead() {
     scene.declare_dead(false);
     set_ready(world, &scene.node, "True");
     world.sim.edit("nodes", "", &scene.node, |it| {
-        it["metadata"]["labels"] = json!({})
+        it["metadata"]["labels"] = json!({});
     });
     world.pass(50).await;
     assert!(scene.has_claim());

@@ -23,6 +23,8 @@ const LARGE_UPLOAD: usize = 1 << 20;
 const UPLOAD_TIMEOUT: Duration = Duration::from_mins(5);
 /// Up to this pause, repeating one request is better than failing the work that it is a part of.
 const SHORT_PAUSE: Duration = Duration::from_secs(5);
+/// GCS and R2 take one write a second for each name, and do not say how long to wait.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const LARGEST_ERROR: usize = 1 << 20;
 
 /// Retries that leave time to repeat an upload that has timed out.
@@ -89,6 +91,7 @@ impl HttpService for Client {
         match refusal.pause {
             Some(pause) if pause > SHORT_PAUSE => return Err(permanent(refusal)),
             Some(pause) => tokio::time::sleep(pause).await,
+            None if refusal.is_write_limit() => tokio::time::sleep(WRITE_INTERVAL).await,
             None => {}
         }
         report(refusal)
@@ -181,9 +184,12 @@ fn action(request: &HttpRequest) -> Action {
         .keys()
         .any(|name| name.as_str().contains("metadata"));
     let asks_agent = request.uri().path() == "/v1/credentials";
+    let query = request.uri().query().unwrap_or_default();
+    let has = |name| (query.split('&')).any(|it| it.split('=').next() == Some(name));
     match *request.method() {
         _ if asks_metadata || asks_agent => Action::Login,
-        Method::POST if !is_batch(request) => Action::Login,
+        Method::POST if has("uploads") || has("uploadId") => Action::Write,
+        Method::POST if !is_batch(request) && !has("delete") => Action::Login,
         Method::POST | Method::DELETE => Action::Delete,
         Method::PUT => Action::Write,
         _ => Action::Read,
@@ -202,4 +208,26 @@ fn batch_failure(body: &str) -> Option<StatusCode> {
     body.lines()
         .filter_map(|line| line.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok())
         .find(|status: &StatusCode| !status.is_success() && *status != StatusCode::NOT_FOUND)
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::client::HttpRequestBody;
+
+    use super::*;
+
+    #[test]
+    fn the_query_tells_what_a_post_is_for() {
+        for (uri, expected) in [
+            ("/lake?delete", Action::Delete),
+            ("/lake?restype=container&comp=batch", Action::Delete),
+            ("/lake/a?uploads=", Action::Write),
+            ("/lake/a?uploadId=7", Action::Write),
+            ("/?Action=AssumeRole&RoleSessionName=delete", Action::Login),
+            ("/token", Action::Login),
+        ] {
+            let request = http::Request::post(uri).body(HttpRequestBody::empty());
+            assert_eq!(action(&request.unwrap()), expected, "{uri}");
+        }
+    }
 }

@@ -193,6 +193,10 @@ impl Refusal {
         }
     }
 
+    pub fn is_write_limit(&self) -> bool {
+        self.action == Action::Write && self.status == StatusCode::TOO_MANY_REQUESTS
+    }
+
     /// Alibaba OSS sends this code with status 400.
     fn is_not_implemented(&self) -> bool {
         self.status == StatusCode::NOT_IMPLEMENTED || self.code == "NotImplemented"

@@ -1,6 +1,7 @@
 //! The sinks `s3`, `gcs` and `azure`: objects of records, or of the rows of tables.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::destination::{Batch, Batching, Destination, Rejection, Replica};
 use super::formats::{Compression, Format};
 use super::names::{self, Partitioning};
 use super::stores::{self, Azure, Gcs, Provider, S3};
-use super::tables::{self, Addition, Merging, Tables};
+use super::tables::{self, Addition, Merging, Tables, TextType};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
 
@@ -47,6 +48,8 @@ pub(crate) struct Config {
     merge_interval_secs: Option<u64>,
     #[serde(default)]
     delete_merged: bool,
+    #[serde(default)]
+    text_types: BTreeSet<TextType>,
     ca_cert: Option<String>,
     s3: Option<S3>,
     gcs: Option<Gcs>,
@@ -189,6 +192,10 @@ impl Objects {
             interval > 0 || !config.delete_merged,
             "delete_merged needs merges: set merge_interval_secs to more than 0"
         );
+        ensure!(
+            has_tables && interval > 0 || config.text_types.is_empty(),
+            "text_types applies to merged tables: set layout to tables and merge_interval_secs to more than 0, or remove it"
+        );
         let merging = (interval > 0).then_some(Merging {
             interval: Duration::from_secs(interval),
             deletes: config.delete_merged,
@@ -197,8 +204,15 @@ impl Objects {
         let (store, prefix) = (Arc::from(store), prefix(&config.prefix, config.layout)?);
         let url = format!("{scheme}://{bucket}");
         Ok(Self {
-            tables: has_tables
-                .then(|| Tables::new(Arc::clone(&store), prefix.clone(), url, merging)),
+            tables: has_tables.then(|| {
+                Tables::new(
+                    Arc::clone(&store),
+                    prefix.clone(),
+                    url,
+                    merging,
+                    config.text_types,
+                )
+            }),
             store,
             remedy: match provider {
                 Provider::S3 => {

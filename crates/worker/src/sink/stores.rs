@@ -96,6 +96,8 @@ impl S3 {
         }
         let builder = builder
             .with_virtual_hosted_style_request(self.force_path_style == Some(false))
+            // Some compatible stores delete only one object at a time.
+            .with_disable_bulk_delete(true)
             .with_client_options(options(
                 endpoint,
                 ca,

@@ -1,6 +1,6 @@
 //! What a sink remembers about its tables. All writes of an index pass here, one at a time for each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use super::folder::Folder;
 use super::index::Index;
 use super::ledger::Offsets;
 use super::paths::Place;
+use super::schema::TextType;
 use super::table::Table;
 use super::uploads::Uploads;
 use crate::status::{StaleTable, Status};
@@ -31,15 +32,17 @@ struct Known {
 pub(super) struct Catalog {
     /// The address of the bucket for DuckDB.
     url: String,
+    text_types: BTreeSet<TextType>,
     tables: Mutex<BTreeMap<Path, Known>>,
     pub(super) uploads: tokio::sync::Mutex<Uploads>,
     pub(super) status: OnceLock<Arc<Status>>,
 }
 
 impl Catalog {
-    pub(super) fn new(url: String) -> Self {
+    pub(super) fn new(url: String, text_types: BTreeSet<TextType>) -> Self {
         Self {
             url,
+            text_types,
             tables: Mutex::default(),
             uploads: tokio::sync::Mutex::default(),
             status: OnceLock::new(),
@@ -78,6 +81,11 @@ impl Catalog {
             let mut table = Table::read(folder.clone()).await?;
             if known_view.is_none() && Table::is_inherited(folder).await? {
                 table.adopt(&self.uploads).await?;
+            }
+            // Otherwise a table that no longer changes would keep its old types.
+            if table.index.text_types != self.text_types {
+                table.index.text_types.clone_from(&self.text_types);
+                table.index.changed_at = Some(0);
             }
             change(&mut table)?;
             table.write(&self.url, known_view.as_deref()).await

@@ -6,7 +6,9 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{
+    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersion,
+};
 use serde::de::DeserializeOwned;
 
 use crate::sink::stores::explain;
@@ -70,8 +72,19 @@ impl Folder {
 
     pub(super) async fn put_if(&self, name: &str, content: Vec<u8>, mode: PutMode) -> Result<()> {
         let path = self.locate(name)?;
-        let put = self.store.put_opts(&path, content.into(), mode.into());
-        put.await.map(drop).map_err(explain)
+        let content = PutPayload::from(content);
+        let put = |mode: PutMode| self.store.put_opts(&path, content.clone(), mode.into());
+        let mut result = put(mode.clone()).await;
+        // Some Ceph gateways refuse an ETag in quotes. It is read again first, because another store might
+        // ignore a condition without quotes, and overwrite a newer object.
+        if let (Err(object_store::Error::Precondition { .. }), PutMode::Update(mut version)) =
+            (&result, mode)
+            && self.store.head(&path).await.map_err(explain)?.e_tag == version.e_tag
+        {
+            version.e_tag = version.e_tag.map(|it| it.trim_matches('"').to_owned());
+            result = put(PutMode::Update(version)).await;
+        }
+        result.map(drop).map_err(explain)
     }
 
     pub(super) async fn put_in_parts(&self, name: &str) -> Result<Box<dyn MultipartUpload>> {

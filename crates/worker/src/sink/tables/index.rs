@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::numeric::Digits;
 use super::paths::Place;
-use super::schema::Schema;
+use super::schema::{Schema, TextType};
 
 /// The remedy of the errors that only new records end.
 pub(super) const COPY: &str = "copy the table again with rivven-worker copy";
@@ -103,6 +103,9 @@ pub(super) struct Index {
     /// The time of the first change since then, or 0 if it must be merged at once.
     pub(super) changed_at: Option<i64>,
     pub(super) unmergeable: Option<String>,
+    /// The types that the next merge writes to `current` as text.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) text_types: BTreeSet<TextType>,
 }
 
 impl Index {

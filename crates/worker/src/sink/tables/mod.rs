@@ -28,3 +28,4 @@ pub(crate) use self::addition::Addition;
 pub(crate) use self::group::group;
 pub(crate) use self::merge::Merging;
 pub(crate) use self::replica::Tables;
+pub(crate) use self::schema::TextType;

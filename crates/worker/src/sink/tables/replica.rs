@@ -1,6 +1,6 @@
 //! Adds each batch to the indexes of its tables, and notices which records the bucket lacks.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
@@ -16,6 +16,7 @@ use super::folder::Folder;
 use super::index::Gaps;
 use super::ledger::{Ledger, Offsets};
 use super::merge::Merging;
+use super::schema::TextType;
 use super::table::Table;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
@@ -44,10 +45,11 @@ impl Tables {
         path: Path,
         url: String,
         merging: Option<Merging>,
+        text_types: BTreeSet<TextType>,
     ) -> Self {
         Self {
             root: Folder { store, path },
-            catalog: Catalog::new(url).into(),
+            catalog: Catalog::new(url, text_types).into(),
             merging,
             topics: Mutex::default(),
         }

@@ -11,6 +11,15 @@ const RESERVED: &str = "_rivven_";
 
 pub(super) type Columns = Vec<(String, ColumnType)>;
 
+/// A type that some readers of Parquet refuse, and that `current` can therefore have as text.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TextType {
+    Uuid,
+    Time,
+    Json,
+}
+
 /// A hash of this type's JSON names a folder in the bucket, so the JSON format must not change.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Schema {
@@ -53,6 +62,26 @@ impl Schema {
             }
         }
         numeric
+    }
+
+    /// Makes these types text, also in lists.
+    pub(super) fn with_text(mut self, types: &BTreeSet<TextType>) -> Self {
+        for (_, kind) in &mut self.columns {
+            let scalar = match kind {
+                ColumnType::List(element) => &mut **element,
+                scalar => scalar,
+            };
+            let text = match scalar {
+                ColumnType::Uuid => TextType::Uuid,
+                ColumnType::Time => TextType::Time,
+                ColumnType::Json => TextType::Json,
+                _ => continue,
+            };
+            if types.contains(&text) {
+                *scalar = ColumnType::Text;
+            }
+        }
+        self
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {

@@ -6,5 +6,6 @@ mod merges;
 mod records;
 mod rows;
 mod schemas;
+mod stores;
 mod values;
 mod whole;

@@ -122,7 +122,9 @@ impl Merging {
             Ok(())
         };
         let now = storage.runtime.block_on(catalog.update(folder, replace))?;
-        let shown = now.with_numbers(schema, &newest.numeric);
+        let shown = now
+            .with_numbers(schema, &newest.numeric)
+            .with_text(&now.text_types);
         export::export(storage, now.rows, &shown)?;
         tracing::info!("merged {} in {:.1?}", folder.path, started.elapsed());
         Ok(())

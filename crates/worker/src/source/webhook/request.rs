@@ -31,7 +31,7 @@ pub(super) enum Admitted {
 
 pub(super) struct Checks {
     auth: Auth,
-    challenges: Challenges,
+    pub(super) challenges: Challenges,
     key_header: Option<HeaderName>,
     bodies: Bodies,
     decompress: Option<bool>,

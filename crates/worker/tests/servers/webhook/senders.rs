@@ -132,7 +132,10 @@ async fn challenges_and_health_checks_are_answered_but_not_published() {
         assert_eq!(response.status(), status, "{response:?}");
         assert_eq!(response.text().await.unwrap() == "c4711", is_returned);
     }
-    assert_eq!(values(&broker, "slack").await, [event("event_callback")]);
+    let published = of_slack("right", "view_submission").send().await.unwrap();
+    assert_eq!(published.text().await.unwrap(), "");
+    let events = ["event_callback", "view_submission"].map(event);
+    assert_eq!(values(&broker, "slack").await, events);
     assert_eq!(values(&broker, "meta").await, [""; 0]);
 }
 

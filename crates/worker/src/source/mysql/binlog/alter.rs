@@ -49,6 +49,7 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
             Effect::Rewritten(name)
         }]);
     }
+    changes_rows |= fills_new_column(tokens);
     let (mut others, mut in_list) = (Vec::new(), false);
     for mut clause in tokens.list() {
         if in_list || is_harmless(clause) {
@@ -95,6 +96,26 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
     Some([own].into_iter().chain(others).collect())
 }
 
+/// The server applies all clauses to the definition before it touches a row. So a clause that is harmless
+/// for an old column, such as `SET DEFAULT`, can give values to a column that the statement adds.
+fn fills_new_column(clauses: Tokens<'_>) -> bool {
+    let is_added = |column: &str| {
+        let is_same = |token: &Token| matches!(token, Token::Word(name) | Token::Quoted(name) if name.to_lowercase() == column.to_lowercase());
+        let mut additions = clauses.list().filter(|it| it.starts_with("ADD"));
+        additions.any(|clause| clause.0.iter().any(is_same))
+    };
+    let mut altered = clauses.list().filter_map(|mut it| altered_column(&mut it));
+    altered.any(is_added)
+}
+
+/// Reads the beginning of an `ALTER COLUMN` clause.
+fn altered_column<'a>(clause: &mut Tokens<'a>) -> Option<&'a str> {
+    clause.eat("ALTER").then_some(())?;
+    clause.eat("COLUMN");
+    clause.eat("IF EXISTS");
+    clause.identifier()
+}
+
 fn is_harmless(mut clause: Tokens<'_>) -> bool {
     // Options need no commas between them.
     while let Some(rest) = after_harmless_option(clause) {
@@ -103,10 +124,7 @@ fn is_harmless(mut clause: Tokens<'_>) -> bool {
     if clause.0.is_empty() || HARMLESS.iter().any(|pattern| clause.starts_with(pattern)) {
         return true;
     }
-    if clause.eat("ALTER") {
-        clause.eat("COLUMN");
-        clause.eat("IF EXISTS");
-        clause.identifier();
+    if altered_column(&mut clause).is_some() {
         return clause.starts_with("SET|DROP DEFAULT|VISIBLE|INVISIBLE");
     }
     if clause.eat("ADD CONSTRAINT") {

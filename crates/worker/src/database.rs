@@ -1,5 +1,6 @@
 //! What `verify` needs from the database of a CDC source. Nothing here changes the database.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -12,6 +13,8 @@ pub(crate) struct Table {
     pub(crate) topic: String,
     /// The columns that are neither masked nor excluded.
     pub(crate) columns: Vec<String>,
+    /// The masked columns, each with its mask.
+    pub(crate) masks: Vec<(String, String)>,
     /// The columns by which the source tells rows apart, including masked and excluded ones.
     pub(crate) key: Vec<String>,
     /// Whether updates and deletes include the whole old row.
@@ -47,7 +50,8 @@ pub(crate) const GAVE_WAY: &str = "another session waits for a lock on it";
 
 #[async_trait]
 pub(crate) trait Database: Sync {
-    async fn tables(&self) -> Result<Vec<Table>>;
+    /// The tables that the settings ask for: those that can be compared, and why the others cannot.
+    async fn tables(&self) -> Result<(Vec<Table>, BTreeMap<String, String>)>;
 
     /// Returns a target position that is after every commit visible to queries so far.
     async fn log_end(&self) -> Result<Goal>;

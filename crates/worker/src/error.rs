@@ -1,4 +1,4 @@
-//! The error that is not retried.
+//! The errors that are not retried.
 
 /// Stops a connector until the worker restarts, because each retry would repeat the records before
 /// the bad one and then fail again.
@@ -13,4 +13,17 @@ macro_rules! permanent {
     };
 }
 
-pub(crate) use permanent;
+/// Marks a [`Permanent`] error that concerns only one table, so that a source can go on with the others.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct OfTable(pub(crate) String);
+
+/// Formats an `anyhow::Error` that is both [`Permanent`] and [`OfTable`].
+macro_rules! table_error {
+    ($($argument:tt)*) => {{
+        let cause = format!($($argument)*);
+        $crate::error::permanent!("{cause}").context($crate::error::OfTable(cause))
+    }};
+}
+
+pub(crate) use {permanent, table_error};

@@ -1,5 +1,7 @@
 //! Removes secrets from error messages, because servers and libraries quote what they were given.
 
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
 use rivven_broker_client::redact::without_values;
 use serde_json::Value;
 
@@ -8,6 +10,7 @@ const SECRET_SUFFIXES: [&str; 6] = ["password", "token", "key", "key_id", "secre
 /// Replacing shorter values would garble messages, and so reveal the value.
 const MIN_SECRET_BYTES: usize = 4;
 const MAX_MESSAGE_CHARS: usize = 1000;
+const CUT: &str = "… (the worker's log has the rest)";
 
 pub(crate) struct Redactor {
     secrets: Vec<String>,
@@ -21,8 +24,20 @@ impl Redactor {
         Self { secrets }
     }
 
-    /// The error and its causes on one line.
+    /// Like [`Self::whole`], but short enough for a status.
     pub(crate) fn message(&self, error: &anyhow::Error) -> String {
+        let whole = self.whole(error);
+        match whole.char_indices().nth(MAX_MESSAGE_CHARS) {
+            Some(_) => {
+                let kept = whole.chars().take(MAX_MESSAGE_CHARS - CUT.len());
+                kept.chain(CUT.chars()).collect()
+            }
+            None => whole,
+        }
+    }
+
+    /// The error and its causes on one line.
+    pub(crate) fn whole(&self, error: &anyhow::Error) -> String {
         let mut message = error.to_string();
         for cause in error.chain().skip(1).map(ToString::to_string) {
             if !message.contains(&cause) {
@@ -33,7 +48,7 @@ impl Redactor {
             .split_whitespace()
             .map(without_login_and_query)
             .collect();
-        words.join(" ").chars().take(MAX_MESSAGE_CHARS).collect()
+        words.join(" ")
     }
 }
 
@@ -42,6 +57,13 @@ fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
         Value::String(text) if is_secret && text.trim().len() >= MIN_SECRET_BYTES => {
             // Keys are sent without the line break that they often have in a Secret.
             secrets.push(text.trim().to_owned());
+        }
+        Value::String(text) => {
+            let url = Url::parse(text.trim().trim_start_matches("jdbc:")).ok();
+            if let Some(password) = url.as_ref().and_then(Url::password) {
+                let password = percent_decode_str(password).decode_utf8_lossy();
+                collect(&password.into(), true, secrets);
+            }
         }
         Value::Object(settings) => {
             for (name, value) in settings {

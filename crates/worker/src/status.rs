@@ -71,7 +71,7 @@ pub(crate) struct CopyProgress {
     pub(crate) waiting_for: Option<String>,
 }
 
-/// A table that is known to differ from its records, and that the source does not copy automatically.
+/// A table that may differ from its records, or that the source cannot capture.
 #[derive(Clone, Serialize)]
 pub(crate) struct StaleTable {
     pub(crate) table: String,
@@ -219,9 +219,10 @@ impl Status {
 
     /// Reports a doubtful setting, without counting an error.
     pub(crate) fn warn(&self, warning: &str) {
-        let message = self.redactor.message(&anyhow::anyhow!("{warning}"));
-        tracing::warn!("{} {}: {message}", self.role.as_str(), self.name);
-        self.lock().last_error = Some(message);
+        let warning = anyhow::anyhow!("{warning}");
+        let whole = self.redactor.whole(&warning);
+        tracing::warn!("{} {}: {whole}", self.role.as_str(), self.name);
+        self.lock().last_error = Some(self.redactor.message(&warning));
     }
 
     /// Reports a lasting problem, or withdraws it with `None`. The operator copies the message into a
@@ -251,7 +252,9 @@ impl Status {
     /// Logs and counts an error. All errors pass here, so that all are redacted.
     pub(crate) fn error(&self, error: &anyhow::Error) {
         let message = self.redactor.message(error);
-        tracing::error!("{} {}: {message}", self.role.as_str(), self.name);
+        // A statement that the user must run can be longer than a status allows.
+        let whole = self.redactor.whole(error);
+        tracing::error!("{} {}: {whole}", self.role.as_str(), self.name);
         let mut report = self.lock();
         report.errors_count += 1;
         report.last_error = Some(message);

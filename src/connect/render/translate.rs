@@ -151,7 +151,10 @@ pub fn source(
         )));
     }
     let ends = is_finite(source, &config);
-    required(&config, source_needs(&source.connector))?;
+    // `rivven-worker` takes the other settings from a connection URL.
+    if !(cdc && is_shipped(image) && has_url(source, secret)) {
+        required(&config, source_needs(&source.connector))?;
+    }
     // `rivven-worker` checks its settings itself, and fails only the one connector.
     if source.connector == "postgres-cdc" && !is_shipped(image) {
         check_postgres(&config)?;
@@ -581,6 +584,14 @@ fn is_finite(source: &SourceConnector, config: &Node) -> bool {
         "postgres-cdc" | "mysql-cdc" => set(&["snapshot", "mode"]) == "initial_only",
         _ => false,
     }
+}
+
+fn has_url(source: &SourceConnector, secret: Option<&SecretData>) -> bool {
+    let host = match secret.and_then(|secret| secret.get("host")) {
+        Some(bytes) => str::from_utf8(bytes).ok(),
+        None => source.config.get("host").and_then(Value::as_str),
+    };
+    host.is_some_and(|host| host.contains("://"))
 }
 
 fn source_needs(connector: &str) -> &'static [&'static str] {

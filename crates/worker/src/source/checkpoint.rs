@@ -5,9 +5,9 @@
 //! moments. So each checkpoint names the records that it relies on, and the source resumes at the
 //! newest one whose records exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
@@ -19,9 +19,11 @@ use serde::{Deserialize, Serialize};
 use super::event::Generation;
 use super::lost_copies::CopyTimes;
 use super::marks::{Check, Marks};
+use super::overlap::{self, Watch};
 use super::publisher::Publisher;
+use super::recipe::Recipes;
 use super::selection::SnapshotMode;
-use super::tail::Tail;
+use super::tail::{Own, Tail};
 use super::verdicts::Verdicts;
 use super::{command, history};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
@@ -55,6 +57,15 @@ pub(crate) struct Checkpoint<T> {
     /// The offset of its attachment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
+    /// The offset of the attachment with its recipes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recipes: Option<u64>,
+    /// The fingerprint of the selected tables, and the `metadata.database` of the records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<(u32, String)>,
+    /// The tables that have records of a transaction that is only partly published.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unfinished: BTreeSet<String>,
     /// `state` includes the copies that were planned or begun up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_copy: Option<i64>,
@@ -81,6 +92,8 @@ pub(crate) struct Memory {
     generation: Mutex<Option<Generation>>,
     copies: CopyTimes,
     pub(crate) verdicts: Verdicts,
+    /// Why a new source waits. Each retry would otherwise search the topics again.
+    overlap: OnceLock<String>,
 }
 
 impl Memory {
@@ -102,9 +115,10 @@ impl Memory {
 /// What [`Checkpoints::start`] must know about a source.
 pub(crate) struct Source {
     pub(crate) mode: SnapshotMode,
-    /// The topics that it writes to.
-    pub(crate) topics: BTreeSet<String>,
-    pub(crate) tables: BTreeSet<String>,
+    /// The topic of each table.
+    pub(crate) tables: BTreeMap<String, String>,
+    /// The fingerprint of the settings that select tables.
+    pub(crate) selection: u32,
     pub(crate) traces: Traces,
 }
 
@@ -125,6 +139,30 @@ enum Found<T> {
     Loss(String),
 }
 
+/// An attachment of the next checkpoint, and its offset if the broker has it.
+#[derive(Default)]
+struct Attachment(Option<(Bytes, Option<u64>)>);
+
+impl Attachment {
+    /// Returns whether the value is new.
+    fn set(&mut self, value: &impl Serialize) -> Result<bool> {
+        // Wrapped in a list, so that an older worker version does not parse it as a checkpoint.
+        let value = Bytes::from(serde_json::to_vec(&[value])?);
+        let is_new = self.0.as_ref().is_none_or(|(old, _)| *old != value);
+        if is_new {
+            self.0 = Some((value, None));
+        }
+        Ok(is_new)
+    }
+
+    fn load<A: DeserializeOwned>(&mut self, record: Option<MessageData>) -> Option<A> {
+        let record = record?;
+        let [value] = serde_json::from_slice(&record.value).ok()?;
+        self.0 = Some((record.value, Some(record.offset)));
+        Some(value)
+    }
+}
+
 pub(crate) struct Checkpoints<'a, T> {
     context: &'a Context,
     memory: &'a Memory,
@@ -135,8 +173,14 @@ pub(crate) struct Checkpoints<'a, T> {
     saved: Option<(Checkpoint<T>, u64)>,
     /// The requests for copies before this offset have been returned.
     requests_end: u64,
-    /// The attachment of the next checkpoint, and its offset if the broker has it.
-    attachment: Option<(Bytes, Option<u64>)>,
+    attachment: Attachment,
+    recipes: Attachment,
+    own: Own,
+    selection: u32,
+    watch: Watch,
+    /// The tables whose repeated changes may get other numbers than they had, so that readers would
+    /// drop some and apply others twice. A `sequence` counts only the changes of selected tables.
+    pub(crate) renumbered: BTreeSet<String>,
     /// What followed the checkpoint at which the source has resumed.
     pub(crate) tail: Tail,
     due: Instant,
@@ -151,7 +195,17 @@ impl<T> Checkpoint<T> {
             marks: Marks::default(),
             requests_end: None,
             attachment: None,
+            recipes: None,
+            source: None,
+            unfinished: BTreeSet::new(),
             last_copy: None,
+        }
+    }
+
+    /// Call this before publishing a change, and clear `unfinished` at the end of its transaction.
+    pub(crate) fn note_change(&mut self, table: &str) {
+        if !self.unfinished.contains(table) {
+            self.unfinished.insert(table.to_owned());
         }
     }
 }
@@ -213,7 +267,12 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             partition,
             saved: None,
             requests_end: 0,
-            attachment: None,
+            attachment: Attachment::default(),
+            recipes: Attachment::default(),
+            own: Own::default(),
+            selection: 0,
+            watch: Watch::default(),
+            renumbered: BTreeSet::new(),
             tail: Tail::default(),
             due: Instant::now() + FIRST_INTERVAL,
         })
@@ -228,10 +287,15 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         publisher: &mut Publisher,
         fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
     ) -> Result<Start<T>> {
+        self.selection = source.selection;
+        self.own = Own {
+            tables: source.tables.clone(),
+            databases: vec![publisher.database.clone()],
+        };
         let bounds = self.broker.bounds(&self.partition).await?;
-        let (found, is_allowed, others) = self.search(bounds.clone(), source, fit).await?;
+        let (found, is_allowed, others) = self.search(bounds.clone(), fit).await?;
         self.context.status.set_changes_missing(None);
-        // A copy can be requested before the first start.
+        // The user can make requests before the first start.
         let has_run = bounds.end > others || self.memory.get().is_some();
         let loss = match found {
             Found::Usable(checkpoint) => {
@@ -241,8 +305,13 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             Found::Nothing if !has_run => {
                 // After a rename of the source or with a new broker, consumers may still have older
                 // rows.
-                if source.traces == Traces::None && !self.has_records(&source.topics).await? {
+                let has_records = self.has_records().await?;
+                if source.traces == Traces::None && !has_records {
                     return Ok(Start::Anew(Generation::default()));
+                }
+                // With `never`, no `truncate` follows.
+                if has_records && !is_allowed && source.mode != SnapshotMode::Never {
+                    self.check_overlap().await?;
                 }
                 if source.traces == Traces::Certain {
                     self.context.status.error(&anyhow!(
@@ -269,15 +338,29 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         }
         let saved = self.saved.as_ref().map(|(saved, _)| saved.generation);
         let newest = saved.max(self.memory.get()).unwrap_or_default();
-        Ok(Start::Anew(newest.next()))
+        Ok(Start::Anew(newest.max(self.tail.generation).next()))
+    }
+
+    async fn check_overlap(&mut self) -> Result<()> {
+        let overlap = match self.memory.overlap.get() {
+            Some(known) => Some(known.clone()),
+            None => overlap::search(&mut self.broker, &self.own).await?,
+        };
+        let Some(overlap) = overlap else {
+            return Ok(());
+        };
+        bail!(
+            "{}. If the database has moved, run `{}` to replace them",
+            self.memory.overlap.get_or_init(|| overlap),
+            command::start_over(self.context)
+        )
     }
 
     /// Searches backwards from the newest checkpoint. Also returns whether the user allowed starting
-    /// over, and how many copy requests and attachments were skipped.
+    /// over, and how many requests and attachments were skipped.
     async fn search(
         &mut self,
         mut offsets: Range<u64>,
-        source: &Source,
         fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
     ) -> Result<(Found<T>, bool, u64)> {
         let mut others = 0;
@@ -290,9 +373,8 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             offsets.end = record.offset;
             if record.key.as_deref() == Some(START_OVER.as_bytes()) {
                 is_allowed |= self.saved.is_none();
-                continue;
             }
-            if [COPY, ATTACHMENT]
+            if [START_OVER, COPY, ATTACHMENT]
                 .map(|key| Some(key.as_bytes()))
                 .contains(&record.key.as_deref())
             {
@@ -317,7 +399,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
                     break Found::Loss(format!("{lost}, and {reason}"));
                 }
             }
-            checkpoint.marks.retain(&source.topics);
+            checkpoint.marks.retain(&self.own.topics());
             let marks = &mut checkpoint.marks;
             if let Some(partition) = marks.find_loss(&mut self.broker, Check::Saved).await? {
                 lost = Some(format!("the broker has lost records of {partition}"));
@@ -328,11 +410,33 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             }
             // The checkpoint that announced the first copy may be among the lost ones.
             checkpoint.is_new &= !is_rebuilt;
-            let own = (&source.topics, &source.tables);
-            let tail =
-                Tail::read(&mut self.broker, own, &checkpoint.marks, record.timestamp).await?;
+            let (selection, database) = checkpoint.source.clone().unzip();
+            self.own.databases.extend(database);
+            let mut tail = Tail::read(
+                &mut self.broker,
+                &self.own,
+                &checkpoint.marks,
+                record.timestamp,
+            )
+            .await?;
+            // Readers would drop all further changes, because they sort before those records.
+            if Some(tail.generation) > self.saved.as_ref().map(|(newest, _)| newest.generation) {
+                self.tail.generation = tail.generation;
+                self.context.status.error(&anyhow!(
+                    "the source starts over, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
+                ));
+                break Found::StartingOver;
+            }
+            for table in &checkpoint.unfinished {
+                if self.own.tables.contains_key(table) {
+                    tail.positions.entry(table.clone()).or_default();
+                }
+            }
             if let Fit::No(reason) = fit(&checkpoint, is_rebuilt, &tail) {
                 break Found::Loss(reason);
+            }
+            if selection.is_some_and(|it| it != self.selection) {
+                self.renumbered = tail.positions.keys().cloned().collect();
             }
             self.tail = tail;
             self.tail
@@ -348,13 +452,10 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         Ok((found, is_allowed, others))
     }
 
-    async fn has_records(&mut self, topics: &BTreeSet<String>) -> Result<bool> {
-        for topic in topics {
-            for index in 0..self.broker.partitions(topic).await?.unwrap_or(0) {
-                let topic = topic.clone();
-                if self.broker.bounds(&Partition { topic, index }).await?.end > 0 {
-                    return Ok(true);
-                }
+    async fn has_records(&mut self) -> Result<bool> {
+        for partition in self.own.partitions(&mut self.broker).await? {
+            if self.broker.bounds(&partition).await?.end > 0 {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -379,16 +480,27 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
 
     /// Makes `value` the attachment of the next checkpoints.
     pub(crate) fn attach(&mut self, value: &impl Serialize) -> Result<()> {
-        // Wrapped in a list, so that an older worker version does not parse it as a checkpoint.
-        let value = Bytes::from(serde_json::to_vec(&[value])?);
-        if self
-            .attachment
-            .as_ref()
-            .is_none_or(|(old, _)| *old != value)
-        {
-            self.attachment = Some((value, None));
+        self.attachment.set(value).map(drop)
+    }
+
+    pub(crate) fn set_recipes(&mut self, recipes: &Recipes) -> Result<()> {
+        if self.recipes.set(recipes)? {
+            let selected = recipes.iter().filter(|(_, it)| !it.is_deselected);
+            self.own.tables = selected
+                .map(|(table, it)| (table.clone(), it.topic.clone()))
+                .collect();
         }
         Ok(())
+    }
+
+    /// The recipes of the checkpoint with which the source starts. `None` if it has run without any.
+    pub(crate) async fn recipes(&mut self, start: &Checkpoint<T>) -> Result<Option<Recipes>> {
+        // A source that starts over still has to report the tables that it does not copy.
+        let Some((newest, _)) = &self.saved else {
+            return Ok(Some(Recipes::new()));
+        };
+        let record = self.attached(start.recipes.or(newest.recipes)).await?;
+        Ok(self.recipes.load(record))
     }
 
     /// The attachment of a checkpoint, unless it has none or the record was deleted.
@@ -396,16 +508,16 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         &mut self,
         checkpoint: &Checkpoint<T>,
     ) -> Result<Option<A>> {
+        let record = self.attached(checkpoint.attachment).await?;
+        Ok(self.attachment.load(record))
+    }
+
+    async fn attached(&mut self, offset: Option<u64>) -> Result<Option<MessageData>> {
         let start = self.broker.bounds(&self.partition).await?.start;
-        let Some(offset) = checkpoint.attachment.filter(|offset| *offset >= start) else {
-            return Ok(None);
-        };
-        let record = self.last_record(offset..offset + 1).await?;
-        Ok(record.and_then(|record| {
-            let [value] = serde_json::from_slice(&record.value).ok()?;
-            self.attachment = Some((record.value, Some(offset)));
-            Some(value)
-        }))
+        match offset.filter(|offset| *offset >= start) {
+            Some(offset) => self.last_record(offset..offset + 1).await,
+            None => Ok(None),
+        }
     }
 
     /// The tables for which the user has requested a copy since the last call. The next checkpoint must
@@ -465,11 +577,22 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
     ) -> Result<bool> {
         publisher.flush().await?;
         publisher.check(Check::Routine).await?;
+        let reader = (&mut self.broker, &*self.context.status);
+        self.watch
+            .read(reader, &self.own, publisher.take_shared())
+            .await?;
+        checkpoint.source = Some((self.selection, publisher.database.clone()));
         checkpoint.marks = publisher.marks().cloned().unwrap_or_default();
         checkpoint.last_copy = checkpoint.last_copy.max(self.memory.copies.last());
         let end = self.broker.bounds(&self.partition).await?.end;
         let last = self.saved.as_ref().filter(|(_, offset)| offset + 1 == end);
-        if let Some((value, offset)) = &mut self.attachment {
+        for (attachment, reference) in [
+            (&mut self.attachment, &mut checkpoint.attachment),
+            (&mut self.recipes, &mut checkpoint.recipes),
+        ] {
+            let Some((value, offset)) = &mut attachment.0 else {
+                continue;
+            };
             // If the saved checkpoint is no longer last, a restore may have removed the attachment.
             if offset.is_none() || last.is_none() {
                 let record = BatchRecord {
@@ -478,7 +601,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
                 };
                 *offset = Some(self.broker.publish(&self.partition, vec![record]).await?);
             }
-            checkpoint.attachment = *offset;
+            *reference = *offset;
         }
         let is_saved = last.is_some_and(|(saved, _)| saved == checkpoint);
         if !is_saved {

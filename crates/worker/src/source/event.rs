@@ -34,6 +34,11 @@ impl Generation {
         Self(Utc::now().timestamp_millis().max(self.0 + 1))
     }
 
+    pub(crate) fn of(position: &str) -> Self {
+        let number = position.strip_prefix('~').and_then(|it| it.split_once('/'));
+        Self(number.and_then(|it| it.0.parse().ok()).unwrap_or(0))
+    }
+
     /// `~` sorts after the positions of generation 0.
     pub(crate) fn position(self, position: &impl Display) -> String {
         match self.0 {
@@ -44,7 +49,7 @@ impl Generation {
 }
 
 /// The position and the sequence at which a copy began. They tell it from other copies of its table.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CopyId {
     pub(crate) position: String,
     pub(crate) sequence: u64,

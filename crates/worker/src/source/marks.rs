@@ -9,6 +9,7 @@
 //! only then lets the newest one stand for all.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
 use anyhow::{Result, bail};
 use rivven_protocol::BatchRecord;
@@ -87,6 +88,9 @@ pub(crate) struct Marks {
     /// The number of entries in all `tails`, not counting the first of each partition.
     #[serde(skip)]
     extra_tails: usize,
+    /// Where the last check has seen records that this run has not published.
+    #[serde(skip)]
+    shared: HashMap<Partition, Range<u64>>,
 }
 
 impl Marks {
@@ -113,6 +117,10 @@ impl Marks {
     /// A measure of the memory that the next check frees.
     pub(crate) fn unchecked(&self) -> usize {
         self.extra_tails
+    }
+
+    pub(crate) fn take_shared(&mut self) -> HashMap<Partition, Range<u64>> {
+        std::mem::take(&mut self.shared)
     }
 
     /// Where a partition ends if it has no records after the checked ones.
@@ -170,7 +178,7 @@ impl Marks {
 
     /// The source's last record in a partition, unless the broker has lost any.
     async fn find_last(
-        &self,
+        &mut self,
         broker: &mut Broker,
         partition: &Partition,
         check: Check,
@@ -189,6 +197,13 @@ impl Marks {
             }
             None => highest.offset + 1 == bounds.end,
         };
+        if check == Check::Routine && !is_exact {
+            let first = checked
+                .map(|mark| mark.offset + 1)
+                .or(unchecked.map(|it| it.first));
+            let offsets = first.unwrap_or(0).max(bounds.start)..bounds.end;
+            self.shared.insert(partition.clone(), offsets);
+        }
         if check == Check::Routine && is_exact {
             if highest.offset + 1 == bounds.end {
                 return Ok(Some(highest));

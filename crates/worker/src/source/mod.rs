@@ -1,5 +1,6 @@
 //! Connectors that write to topics.
 
+mod address;
 mod change;
 mod checkpoint;
 pub(crate) mod command;
@@ -11,10 +12,14 @@ mod http;
 mod lost_copies;
 mod marks;
 mod mysql;
+mod overlap;
 mod postgres;
 mod publisher;
+mod recipe;
+mod roster;
 mod selection;
 mod table;
+mod table_state;
 mod tail;
 mod types;
 mod verdicts;
@@ -58,8 +63,14 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
             .map_err(|_| anyhow::anyhow!("invalid setting ordering: expected partition or row"))?,
     };
     Ok(match connector.as_str() {
-        "postgres-cdc" => Box::new(postgres::Postgres::new(target, parse(&config)?)?),
-        "mysql-cdc" => Box::new(mysql::Mysql::new(target, parse(&config)?)?),
+        "postgres-cdc" => {
+            let config = address::expand(config, ["postgresql", "postgres"])?;
+            Box::new(postgres::Postgres::new(target, parse(&config)?)?)
+        }
+        "mysql-cdc" => {
+            let config = address::expand(config, ["mysql", "mariadb"])?;
+            Box::new(mysql::Mysql::new(target, parse(&config)?)?)
+        }
         "datagen" => Box::new(datagen::Datagen::new(target, parse(&config)?)),
         "http" => Box::new(http::Poller::new(target, &parse(&config)?)?),
         "webhook" => Box::new(webhook::Webhook::new(target, &parse(&config)?)?),

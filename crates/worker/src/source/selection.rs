@@ -1,13 +1,14 @@
 //! The settings that select tables, columns and existing rows, for both databases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, bail, ensure};
-use serde::Deserialize;
-use serde_json::Value;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::broker::{check_topic_name, is_name_character};
 use crate::config::parse;
+use crate::status::Status;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -33,14 +34,18 @@ impl SnapshotMode {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Rule {
     pub(crate) schema: String,
     pub(crate) table: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     columns: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     exclude_columns: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     column_masks: BTreeMap<String, String>,
     #[serde(skip)]
     pub(crate) ancestor: Option<Ancestor>,
@@ -103,6 +108,19 @@ impl Rule {
             .get(column)
             .cloned()
             .map_or(Visibility::Visible, Visibility::Masked)
+    }
+
+    /// The visible ones of `columns`, and the masked ones with their masks.
+    pub(crate) fn published(&self, columns: &[String]) -> (Vec<String>, Vec<(String, String)>) {
+        let (mut visible, mut masked) = (Vec::new(), Vec::new());
+        for column in columns {
+            match self.visibility(column) {
+                Visibility::Visible => visible.push(column.clone()),
+                Visibility::Masked(mask) => masked.push((column.clone(), mask)),
+                Visibility::Excluded => {}
+            }
+        }
+        (visible, masked)
     }
 
     /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
@@ -168,21 +186,44 @@ pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Re
 pub(crate) struct Selection {
     /// Empty selects every table.
     pub(crate) rules: Vec<Rule>,
+    pub(crate) excluded: Vec<Rule>,
     topic_pattern: String,
 }
 
 impl Selection {
-    pub(crate) fn new(rules: Vec<Rule>, topic_pattern: &str) -> Result<Self> {
+    pub(crate) fn new(rules: Vec<Rule>, excluded: Vec<Rule>, topic_pattern: &str) -> Result<Self> {
+        if let Some(rule) = rules
+            .iter()
+            .find(|it| excluded.iter().any(|other| other.name() == it.name()))
+        {
+            bail!(
+                "{} is both listed and in exclude_tables: remove one entry",
+                rule.name()
+            );
+        }
         check_topic_name(&fill(topic_pattern, ["x"; 3]))
             .context("topic_routing takes the placeholders {database}, {schema} and {table}")?;
         Ok(Self {
             rules,
+            excluded,
             topic_pattern: topic_pattern.to_owned(),
         })
     }
 
+    pub(crate) fn excludes(&self, schema: &str, table: &str) -> bool {
+        self.excluded.iter().any(|rule| rule.is_for(schema, table))
+    }
+
+    /// Changes when other tables are selected. `schemas` are those that the source captures as a whole.
+    pub(crate) fn fingerprint(&self, schemas: &[String]) -> u32 {
+        let names = |rules: &[Rule]| rules.iter().map(Rule::name).collect::<BTreeSet<_>>();
+        let schemas = BTreeSet::from_iter(schemas.iter().filter(|_| self.rules.is_empty()));
+        let all = json!([names(&self.rules), names(&self.excluded), schemas]);
+        crc32fast::hash(all.to_string().as_bytes())
+    }
+
     pub(crate) fn rule(&self, schema: &str, table: &str) -> Option<Rule> {
-        if self.rules.is_empty() {
+        if self.rules.is_empty() && !self.excludes(schema, table) {
             return Some(Rule {
                 schema: schema.to_owned(),
                 table: table.to_owned(),
@@ -200,6 +241,24 @@ impl Selection {
             .clone()
             .unwrap_or_else(|| fill(&self.topic_pattern, [database, &rule.schema, &rule.table]))
     }
+}
+
+/// Reports the entries of `exclude_tables` that name no table: the intended one may then be captured.
+pub(crate) fn check_exclusions(
+    status: &Status,
+    misspelled: &[String],
+    has_run: bool,
+) -> Result<()> {
+    if !misspelled.is_empty() {
+        let names = misspelled.join(", ");
+        let error = anyhow!(
+            "exclude_tables names {names}, but no table has exactly that name: correct or remove it"
+        );
+        // Fail only at the first start. Later, the excluded table may simply have been dropped.
+        ensure!(has_run, error);
+        status.error(&error);
+    }
+    Ok(())
 }
 
 fn fill(pattern: &str, names: [&str; 3]) -> String {

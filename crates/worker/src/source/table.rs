@@ -9,7 +9,7 @@ use super::event::{CopyId, Event, Origin, Pass};
 use super::publisher::{Encoder, Order, Publisher, Route};
 use super::selection::{Rule, Visibility};
 use super::types::ColumnType;
-use crate::error::permanent;
+use crate::error::table_error;
 
 /// The published values of a row, by the name of their column.
 struct Fields<'a>(&'a Table, &'a [Cell<'a>]);
@@ -43,6 +43,7 @@ enum Data<'a> {
 struct Metadata<'a> {
     #[serde(flatten)]
     origin: &'a Origin,
+    database: &'a str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unchanged: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,6 +64,8 @@ pub(crate) struct Table {
     by_name: Vec<usize>,
     /// Names and types, with `include_types`.
     types: Option<Vec<(String, String)>>,
+    /// Why no row may be published.
+    misfit: Option<String>,
 }
 
 impl Table {
@@ -73,12 +76,10 @@ impl Table {
         columns: &[String],
         key: &[String],
         checked: &[String],
-    ) -> Result<Self> {
+    ) -> Self {
         // An unknown column may be a masked one that was renamed.
-        if columns.iter().any(|column| !checked.contains(column)) {
-            rule.check_columns(columns)
-                .map_err(|error| permanent!("{error}"))?;
-        }
+        let has_unknown = columns.iter().any(|column| !checked.contains(column));
+        let misfit = rule.check_columns(columns).err().filter(|_| has_unknown);
         let column = |name: &String| Column {
             name: name.clone(),
             visibility: rule.visibility(name),
@@ -86,13 +87,14 @@ impl Table {
         };
         let mut by_name: Vec<_> = (0..columns.len()).collect();
         by_name.sort_by_key(|&index| &columns[index]);
-        Ok(Self {
+        Self {
             name: rule.name(),
             topic,
             columns: columns.iter().map(column).collect(),
             by_name,
             types: None,
-        })
+            misfit: misfit.map(|error| error.to_string()),
+        }
     }
 
     /// A table of which only a `truncate` is published.
@@ -103,6 +105,7 @@ impl Table {
             columns: Vec::new(),
             by_name: Vec::new(),
             types: None,
+            misfit: None,
         }
     }
 
@@ -198,8 +201,9 @@ impl Table {
         if self.complete(&mut change)
             && let Change::Update(Some(before), after) = &mut change
         {
-            self.push(&Change::Delete(std::mem::take(before)), origin, publisher)
-                .await?;
+            let delete = Change::Delete(std::mem::take(before));
+            let deleted = self.push(&delete, origin, publisher).await;
+            deleted.inspect_err(|_| origin.sequence += 1)?;
             change = Change::Insert(std::mem::take(after));
         }
         self.push(&change, origin, publisher).await
@@ -211,8 +215,14 @@ impl Table {
         origin: &mut Origin,
         publisher: &mut Publisher,
     ) -> Result<()> {
-        let (route, record) = self.encode(change, origin, &mut publisher.encoder)?;
+        let encoded = self.encode(
+            change,
+            origin,
+            (&mut publisher.encoder, &publisher.database),
+        );
+        // Also for a change that is skipped, because another run may publish it.
         origin.sequence += 1;
+        let (route, record) = encoded?;
         if origin.snapshot {
             // The rows of a table without a key all have the same hash.
             let has_key = self.columns.iter().any(|column| column.is_key);
@@ -228,7 +238,7 @@ impl Table {
         &self,
         change: &Change<'_>,
         origin: &Origin,
-        encoder: &mut Encoder,
+        (encoder, database): (&mut Encoder, &str),
     ) -> Result<(Route, BatchRecord)> {
         let (kind, row, data) = match change {
             Change::Insert(row) => ("insert", Some(row), Data::Row(self.fields(row)?)),
@@ -253,12 +263,13 @@ impl Table {
             data,
             metadata: Metadata {
                 origin,
+                database,
                 unchanged,
                 columns: self.types.as_deref().filter(|_| has_columns),
             },
         };
         let too_large = |_| {
-            permanent!(
+            table_error!(
                 "a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns",
                 self.name,
                 origin.position
@@ -275,9 +286,12 @@ impl Table {
     }
 
     fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>> {
+        if let Some(misfit) = &self.misfit {
+            return Err(table_error!("{misfit}"));
+        }
         ensure!(
             row.len() == self.columns.len(),
-            permanent!(
+            table_error!(
                 "a row of {} lacks columns: make the database log full rows",
                 self.name
             )
@@ -285,7 +299,7 @@ impl Table {
         for (column, cell) in self.columns.iter().zip(row) {
             ensure!(
                 *cell != Cell::Invalid || column.visibility != Visibility::Visible,
-                permanent!(
+                table_error!(
                     "the column {} of {} has a value that is not UTF-8: add it to exclude_columns or column_masks",
                     column.name,
                     self.name

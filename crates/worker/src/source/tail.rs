@@ -4,11 +4,13 @@
 //! after a failover, even if the worker was killed together with the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use anyhow::Result;
 use rivven_broker_client::Reader;
 use serde::Deserialize;
 
+use super::event::Generation;
 use super::marks::Marks;
 use crate::broker::{Broker, Partition};
 
@@ -16,75 +18,127 @@ use crate::broker::{Broker, Partition};
 const MAX_RECORDS: u64 = 200_000;
 const PAGE: usize = 1000;
 
+/// Tells the records of a source from those of others.
+#[derive(Clone, Default)]
+pub(crate) struct Own {
+    /// The topic of each table.
+    pub(crate) tables: BTreeMap<String, String>,
+    /// Its `metadata.database`, and that of its checkpoint, which is another one after a failover.
+    pub(crate) databases: Vec<String>,
+}
+
 #[derive(Default)]
 pub(crate) struct Tail {
     /// The tables that have the `truncate` of a copy.
     pub(crate) copies: BTreeSet<String>,
     /// The highest position of each of the source's tables that has records.
     pub(crate) positions: BTreeMap<String, String>,
+    /// The highest generation among the records that name the source's database.
+    pub(crate) generation: Generation,
 }
 
 #[derive(Deserialize)]
-struct Record {
+pub(crate) struct Record {
     event_type: String,
-    stream: String,
-    metadata: Metadata,
+    pub(crate) stream: String,
+    pub(crate) metadata: Metadata,
 }
 
 #[derive(Deserialize)]
-struct Metadata {
+pub(crate) struct Metadata {
     position: String,
     #[serde(default)]
     snapshot: bool,
+    /// Older worker versions wrote none.
+    pub(crate) database: Option<String>,
+}
+
+impl Own {
+    pub(crate) fn topics(&self) -> BTreeSet<String> {
+        self.tables.values().cloned().collect()
+    }
+
+    pub(crate) async fn partitions(&self, broker: &mut Broker) -> Result<Vec<Partition>> {
+        let mut partitions = Vec::new();
+        for topic in self.topics() {
+            for index in 0..broker.partitions(&topic).await?.unwrap_or(0) {
+                let topic = topic.clone();
+                partitions.push(Partition { topic, index });
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Whether the source publishes the record's table to this partition's topic.
+    pub(crate) fn has(&self, record: &Record, partition: &Partition) -> bool {
+        self.tables.get(&record.stream) == Some(&partition.topic)
+    }
+
+    pub(crate) fn is_foreign(&self, record: &Record) -> bool {
+        let database = record.metadata.database.as_ref();
+        database.is_some_and(|it| !self.databases.contains(it))
+    }
+}
+
+/// Visits the changes among about `limit` records, each with its time. Returns whether those were all.
+pub(crate) async fn scan(
+    broker: &mut Broker,
+    partition: &Partition,
+    offsets: Range<u64>,
+    limit: u64,
+    mut visit: impl FnMut(Record, i64),
+) -> Result<bool> {
+    let (mut reader, mut count) = (Reader::new(partition.clone(), offsets, None), 0);
+    while !reader.rest.is_empty() && count < limit {
+        for record in reader.next(broker, PAGE).await? {
+            count += 1;
+            if let Ok(change) = serde_json::from_slice(&record.value) {
+                visit(change, record.timestamp);
+            }
+        }
+    }
+    Ok(reader.rest.is_empty())
 }
 
 impl Tail {
     /// `marks` are those of the checkpoint, which the broker received at `saved_at`.
     pub(crate) async fn read(
         broker: &mut Broker,
-        (topics, tables): (&BTreeSet<String>, &BTreeSet<String>),
+        own: &Own,
         marks: &Marks,
         saved_at: i64,
     ) -> Result<Self> {
         let mut tail = Self::default();
-        for topic in topics {
-            for index in 0..broker.partitions(topic).await?.unwrap_or(0) {
-                let partition = Partition {
-                    topic: topic.clone(),
-                    index,
-                };
-                let (bounds, known) = (broker.bounds(&partition).await?, marks.end(&partition));
-                let offsets = known.max(bounds.start)..bounds.end;
-                let (mut reader, mut count) = (Reader::new(partition.clone(), offsets, None), 0);
-                while !reader.rest.is_empty() && count < MAX_RECORDS {
-                    for record in reader.next(broker, PAGE).await? {
-                        count += 1;
-                        // Without a mark, the partition may begin with the records of an earlier source.
-                        if (known > 0 || record.timestamp >= saved_at)
-                            && let Ok(record) = serde_json::from_slice(&record.value)
-                        {
-                            tail.add(record, tables);
-                        }
-                    }
+        for partition in own.partitions(broker).await? {
+            let (bounds, known) = (broker.bounds(&partition).await?, marks.end(&partition));
+            let offsets = known.max(bounds.start)..bounds.end;
+            let visit = |record: Record, time| {
+                // Without a mark, the partition may begin with the records of an earlier source.
+                if (known > 0 || time >= saved_at) && !own.is_foreign(&record) {
+                    tail.add(own.has(&record, &partition), record);
                 }
-                if !reader.rest.is_empty() {
-                    tracing::warn!(
-                        "{partition} has too many records after the checkpoint to check them all; if the broker was restored or the database has failed over, run verify"
-                    );
-                }
+            };
+            if !scan(broker, &partition, offsets, MAX_RECORDS, visit).await? {
+                tracing::warn!(
+                    "{partition} has too many records after the checkpoint to check them all; if the broker was restored or the database has failed over, run verify"
+                );
             }
         }
         Ok(tail)
     }
 
-    fn add(&mut self, record: Record, tables: &BTreeSet<String>) {
-        if record.event_type == "truncate" && record.metadata.snapshot {
+    fn add(&mut self, is_own_table: bool, record: Record) {
+        let metadata = record.metadata;
+        if record.event_type == "truncate" && metadata.snapshot {
             self.copies.insert(record.stream.clone());
         }
-        if tables.contains(&record.stream) {
+        if is_own_table {
+            if metadata.database.is_some() {
+                self.generation = self.generation.max(Generation::of(&metadata.position));
+            }
             let highest = self.positions.entry(record.stream).or_default();
-            if *highest < record.metadata.position {
-                *highest = record.metadata.position;
+            if *highest < metadata.position {
+                *highest = metadata.position;
             }
         }
     }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use super::copy::Copies;
-use crate::connector::Context;
-
-pub(crate) const DIFFERS: &str = "verify has found a difference";
+pub(crate) enum Verdict {
+    Equal,
+    Differs,
+    /// The table has not been equal since an earlier difference.
+    DiffersAgain,
+}
 
 #[derive(Default)]
 pub(crate) struct Verdicts(Mutex<BTreeMap<String, Entry>>);
@@ -37,38 +39,24 @@ impl Verdicts {
         self.lock().entry(table.to_owned()).or_default().doubted_at = Some(Instant::now());
     }
 
-    /// Applies the new verdicts, and returns the tables that the caller must invalidate.
-    pub(crate) fn apply(
-        &self,
-        context: &Context,
-        copies: &mut Copies,
-        is_captured: impl Fn(&str) -> bool,
-    ) -> Vec<String> {
-        let mut differing = Vec::new();
-        for (table, entry) in self.lock().iter_mut() {
-            let Some((is_equal, began)) = entry.verdict.take().filter(|_| is_captured(table))
-            else {
-                continue;
-            };
+    /// Takes the new verdicts, and returns those that still hold for the tables that are `wanted`.
+    pub(crate) fn take(&self, wanted: impl Fn(&str) -> bool) -> Vec<(String, Verdict)> {
+        let take = |(table, entry): (&String, &mut Entry)| {
+            let (is_equal, began) = entry.verdict.take().filter(|_| wanted(table))?;
             // The comparison may have read the rows before they changed.
-            if entry.doubted_at >= Some(began) || copies.pending.contains_key(table) {
-                continue;
+            if entry.doubted_at >= Some(began) {
+                return None;
             }
-            if is_equal {
-                if copies.stale.remove(table).is_some() {
-                    tracing::info!("{table} is no longer stale, because verify has found it equal");
-                }
-            } else if std::mem::replace(&mut entry.has_differed, true) {
-                // A difference that no copy repairs must not flood the topic.
-                copies.mark_stale(
-                    context,
-                    table,
-                    "verify has found a difference again after a copy",
-                );
-            } else {
-                differing.push(table.clone());
-            }
-        }
-        differing
+            let verdict = match (
+                is_equal,
+                std::mem::replace(&mut entry.has_differed, !is_equal),
+            ) {
+                (true, _) => Verdict::Equal,
+                (false, false) => Verdict::Differs,
+                (false, true) => Verdict::DiffersAgain,
+            };
+            Some((table.clone(), verdict))
+        };
+        self.lock().iter_mut().filter_map(take).collect()
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn run(
         Ok(Verdict::Equal) => Ok(0),
         Ok(Verdict::Differs) => Ok(1),
         Ok(Verdict::Unknown) => Ok(UNKNOWN),
-        Err(error) => Err(anyhow!(redactor.message(&error))),
+        Err(error) => Err(anyhow!(redactor.whole(&error))),
     }
 }
 
@@ -77,7 +77,7 @@ async fn compare(
     };
     match tables::compare(&comparison, options.tables.clone(), print).await {
         Err(error) if worst == Verdict::Differs => {
-            let message = redactor.message(&error);
+            let message = redactor.whole(&error);
             println!("The other tables were not compared: {message}");
         }
         result => result?,

@@ -248,7 +248,7 @@ impl Pass<'_> {
         let visit = |partition: &_, message: &_| {
             if let Some((number, record)) = self.replay.parse(partition, message)
                 && let subject = &self.subjects[number]
-                && let Some((_, Some(row))) = record.rows(&subject.table.columns)
+                && let Some((_, Some(row))) = record.rows(&subject.table)
                 && let Some(key) = keys.take(&subject.key(&row.values))
             {
                 self.labels.insert(key, subject.label(&row.values));

@@ -17,6 +17,7 @@ pub(crate) type Key = u128;
 const HASH_BITS: u32 = 96;
 const MAX_VALUE_CHARS: usize = 80;
 const MAX_LABEL_CHARS: usize = 400;
+const UNMASKED: &str = "not masked";
 
 pub(crate) fn table_of(key: Key) -> usize {
     usize::try_from(key >> HASH_BITS).unwrap_or(usize::MAX)
@@ -65,7 +66,7 @@ struct Update {
     after: Fields,
 }
 
-/// The values of the compared columns.
+/// The values of the visible columns, and then NULL for each masked column that has its mask.
 pub(crate) struct Row {
     /// A column that the record lacks reads as NULL.
     pub(crate) values: Vec<Option<String>>,
@@ -81,13 +82,21 @@ impl Record<'_> {
     }
 
     /// The row before and after the change. `None` if `data` has another form.
-    pub(crate) fn rows(&self, columns: &[String]) -> Option<(Option<Row>, Option<Row>)> {
+    pub(crate) fn rows(&self, table: &Table) -> Option<(Option<Row>, Option<Row>)> {
         let row = |mut fields: Fields| {
-            let has = columns.iter().map(|name| fields.contains_key(name));
-            Row {
-                has: has.collect(),
-                values: columns.iter().map(|name| fields.remove(name)?).collect(),
-            }
+            let visible = table.columns.iter().map(|name| (name, None));
+            let masked = table.masks.iter().map(|(name, mask)| (name, Some(mask)));
+            let cell = |(name, mask): (&String, Option<&String>)| match (fields.remove(name), mask)
+            {
+                (None, _) => (None, false),
+                (Some(value), None) => (value, true),
+                // The value goes no further than here, so nothing can print it.
+                (Some(value), mask) => {
+                    ((value.as_ref() != mask).then(|| UNMASKED.to_owned()), true)
+                }
+            };
+            let (values, has) = visible.chain(masked).map(cell).unzip();
+            Row { values, has }
         };
         let fields = || serde_json::from_str(self.data.get()).ok();
         Some(match self.kind {
@@ -121,15 +130,16 @@ impl Subject {
         let key = key.filter(|key| !key.is_empty());
         Self {
             is_keyless: key.is_none(),
-            identity: key.unwrap_or_else(|| (0..table.columns.len()).collect()),
+            identity: key.unwrap_or_else(|| (0..table.columns.len() + table.masks.len()).collect()),
             first_key: *keys_of(number).start(),
             hasher: RandomState::new(),
             table,
         }
     }
 
+    /// A row of the database ends before the masked columns.
     pub(crate) fn key(&self, values: &[Option<impl AsRef<str>>]) -> Key {
-        let text = |index: &usize| values[*index].as_ref().map(AsRef::as_ref);
+        let text = |index: &usize| values.get(*index)?.as_ref().map(AsRef::as_ref);
         let identity: Vec<Option<&str>> = self.identity.iter().map(text).collect();
         let half = |half: u8| Key::from(self.hasher.hash_one((half, &identity)));
         self.first_key | (half(0) >> 32) << 64 | half(1)
@@ -153,7 +163,14 @@ impl Subject {
             let name = self.table.columns[*index].escape_debug();
             format!("{name}={}", serde_json::Value::from(value))
         };
-        let fields: Vec<_> = self.identity.iter().map(field).collect();
+        let visible = self.table.columns.len();
+        let identity = self.identity.iter().filter(|index| **index < visible);
+        let mut fields: Vec<_> = identity.map(field).collect();
+        let masked = self.table.masks.iter().zip(&values[visible..]);
+        let unmasked = masked.filter(|(_, value)| value.is_some());
+        fields.extend(
+            unmasked.map(|((name, _), _)| format!("{} is {UNMASKED}", name.escape_debug())),
+        );
         short(&fields.join(", "), MAX_LABEL_CHARS)
     }
 }

@@ -85,7 +85,7 @@ impl<'a> Replay<'a> {
     /// Returns `None` if the record does not say which row it is about.
     fn change(&mut self, number: usize, record: &Record, origin: &Origin) -> Option<()> {
         let subject = &self.subjects[number];
-        let (old, new) = record.rows(&subject.table.columns)?;
+        let (old, new) = record.rows(&subject.table)?;
         let [old_key, new_key] = [&old, &new].map(|row| Some(subject.key(&row.as_ref()?.values)));
         if subject.is_keyless {
             if record.kind != Kind::Insert && !(subject.table.logs_old_rows && old.is_some()) {

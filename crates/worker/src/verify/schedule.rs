@@ -145,7 +145,7 @@ impl Findings {
         let result = result.unwrap_or_else(|_| Err(anyhow!("it panicked: report this bug")));
         self.has_failed = result.is_err();
         if let Err(error) = result {
-            let message = comparison.redactor.message(&error);
+            let message = comparison.redactor.whole(&error);
             tracing::warn!("source {source}: verify failed: {message}");
         }
     }

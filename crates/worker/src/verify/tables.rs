@@ -1,11 +1,12 @@
 //! Compares the named tables, and begins again with those that were interrupted.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 
 use super::pass::Comparison;
 use super::record::Subject;
 use super::silence::unless_silent;
-use crate::database::Table;
 use crate::source::command;
 use crate::status::Verdict;
 
@@ -19,8 +20,24 @@ pub(super) async fn compare(
     mut found: impl FnMut(&str, Verdict, &str),
 ) -> Result<()> {
     for attempts_left in (0..ATTEMPTS).rev() {
-        let tables = unless_silent(comparison.database.tables(), || 0).await?;
-        let tables = select(tables, &names)?;
+        let (mut tables, mut problems) = unless_silent(comparison.database.tables(), || 0).await?;
+        let all = tables
+            .iter()
+            .map(|table| &table.name)
+            .chain(problems.keys());
+        let selected = select(all, &names)?;
+        tables.retain(|table| selected.contains(&table.name));
+        problems.retain(|name, _| selected.contains(name));
+        for (name, problem) in problems {
+            found(
+                &name,
+                Verdict::Unknown,
+                &format!("not compared, because {problem}"),
+            );
+        }
+        if tables.is_empty() {
+            break;
+        }
         let subjects: Vec<_> = (0..)
             .zip(tables)
             .map(|it| Subject::new(it.0, it.1))
@@ -47,9 +64,10 @@ pub(super) async fn compare(
     Ok(())
 }
 
-fn select(mut tables: Vec<Table>, names: &[String]) -> Result<Vec<Table>> {
-    let is_named = |table: &Table, name: &String| {
-        let schema = table.name.strip_suffix(name);
+fn select<'a>(all: impl Iterator<Item = &'a String>, names: &[String]) -> Result<BTreeSet<String>> {
+    let mut tables: BTreeSet<_> = all.cloned().collect();
+    let is_named = |table: &String, name: &String| {
+        let schema = table.strip_suffix(name);
         schema.is_some_and(|schema| schema.is_empty() || schema.ends_with('.'))
     };
     for name in names {

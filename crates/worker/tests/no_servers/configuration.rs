@@ -80,3 +80,45 @@ fn variables_are_literal_in_quotes_and_ignored_in_comments() {
         assert!(log.contains(&format!("no source {read:?}:")), "{log}");
     }
 }
+
+/// A setting that the host contradicts shows what was read from it.
+#[test]
+fn a_pasted_address_is_taken_apart_unless_it_is_ambiguous() {
+    const URL: &str = "postgres://c%40d:private%2F@[::1]:7/shop?sslmode=require";
+    let login = "database: shop, user: cdc";
+    for (host, others, error) in [
+        (URL, "", ""),
+        (
+            URL,
+            "user: c@d, password: private/, port: 7, database: shop, tls: { mode: require }",
+            "",
+        ),
+        (
+            "jdbc:postgresql://db/shop?user=cdc&password=private",
+            "",
+            "",
+        ),
+        ("db:7\\n", login, ""),
+        ("::1", login, ""),
+        (URL, "user: cdc", "user differs"),
+        (URL, "password: other", "password differs"),
+        (URL, "tls: { mode: disable }", "tls.mode differs"),
+        (URL, "tls: 1", "tls.mode differs"),
+        ("db:7", "port: 8", "port differs"),
+        ("mysql://cdc:private@db/shop", "", "another kind of server"),
+        ("postgres://cdc:private@a,b/shop", "", "separate settings"),
+        ("postgres://cdc:1#private@db/shop", "", "separate settings"),
+        ("postgres://cdc:1/private@db/shop", "", "separate settings"),
+        ("host=db password=private", login, "separate settings"),
+        ("postgres://cdc@db/shop?private=1", "", "has a parameter"),
+    ] {
+        let (valid, log) = validate(&format!(
+            "broker: {{ bootstrap_servers: [a] }}\n\
+            sources: {{ in: {{ topic: t, connector: postgres-cdc, config: {{ host: \"{host}\", {others} }} }} }}"
+        ));
+        assert!(
+            valid == error.is_empty() && log.contains(error) && !log.contains("private"),
+            "{host}, {others}: {log}"
+        );
+    }
+}

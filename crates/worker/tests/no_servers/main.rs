@@ -8,3 +8,4 @@ mod configuration;
 mod operator;
 mod pgoutput;
 mod statements;
+mod table_states;

@@ -44,6 +44,11 @@ fn the_worker_accepts_every_typed_field_that_the_operator_writes() {
     let (mut valid, _file) = configured(worker, "localhost:1", spec.clone());
     output(valid.arg("validate"));
 
+    spec["sources"][0]["configSecretRef"] = json!("host=postgres://u:p@localhost/shop");
+    spec["sources"][0]["config"] = json!({ "exclude_tables": ["c"], "skip_failing_tables": true });
+    let (mut with_url, _file) = configured(worker, "localhost:1", spec.clone());
+    output(with_url.arg("validate"));
+
     spec["sinks"][0]["config"] = json!({ "misspelt": 1 });
     let (mut invalid, _file) = configured(worker, "localhost:1", spec);
     assert!(!invalid.arg("validate").output().unwrap().status.success());

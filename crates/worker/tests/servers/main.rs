@@ -5,6 +5,7 @@
 mod azurite;
 mod benchmark;
 mod buckets;
+mod edits;
 mod elasticsearch;
 mod generated;
 mod internal_errors;

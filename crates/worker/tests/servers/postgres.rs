@@ -267,8 +267,9 @@ async fn an_interrupted_snapshot_and_a_database_crash_lose_nothing() {
     .await;
     let mut worker = Worker::source(&broker, &database.source(&json!(["t"])));
     worker
-        .assert_error("in", "failed", "the limit is 32 MiB")
+        .assert_error("in", "running", "the limit is 32 MiB")
         .await;
+    assert_eq!(worker.process.terminate().await, Some(0));
     database.sql("DELETE FROM t WHERE id < 3; UPDATE t SET v = 'new'");
     worker.process.restart();
     let changes = broker.changes(TOPIC, 5).await;

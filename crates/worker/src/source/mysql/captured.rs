@@ -162,14 +162,14 @@ impl Captured {
             .collect()
     }
 
-    pub(crate) fn table(&self, topic: String, include_types: bool) -> Result<Table> {
-        let table = Table::new(&self.rule, topic, &self.names(), &self.key, &self.checked)?;
+    pub(crate) fn table(&self, topic: String, include_types: bool) -> Table {
+        let table = Table::new(&self.rule, topic, &self.names(), &self.key, &self.checked);
         let types = self.columns.iter().map(|column| column.kind.clone());
-        Ok(if include_types {
+        if include_types {
             table.with_types(types)
         } else {
             table
-        })
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
@@ -12,7 +12,11 @@ use super::captured::{Captured, sql_name};
 use super::config::{Filter, originals};
 use super::connection::error_code;
 use super::server::Server;
+use crate::source::roster::Problems;
+use crate::source::selection::Rule;
 
+pub(super) const MISSING: &str =
+    "the table is missing: create it, grant SELECT on it, or correct include_tables";
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_SCHEMA: u16 = 1049;
 const TABLE_DENIED: u16 = 1142;
@@ -28,7 +32,6 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// Fails if a rule does not fit its table, or if a column cannot be read from the log.
     pub(crate) async fn load(
         connection: &mut Conn,
         server: &Server,
@@ -45,25 +48,24 @@ impl Catalog {
                 catalog.refresh(connection, server, filter, name).await?;
             }
         }
-        if let Some(problem) = catalog
-            .tables
-            .values()
-            .find_map(|table| table.problem.as_ref())
-        {
-            bail!("{problem}");
-        }
-        for rule in &filter.selection.rules {
-            ensure!(
-                catalog.tables.contains_key(&rule.name()),
-                "the table {} is missing: grant SELECT on it, or correct include_tables and exclude_tables",
-                rule.name()
-            );
-        }
-        ensure!(
-            !catalog.tables.is_empty(),
-            "there is no table to capture: check database, and grant SELECT"
-        );
         Ok(catalog)
+    }
+
+    /// The tables whose rule does not fit, or that have a column that cannot be read from the log.
+    pub(super) fn unfit(&self) -> Problems {
+        let problem =
+            |(name, table): (&String, &Captured)| Some((name.clone(), table.problem.clone()?));
+        self.tables.iter().filter_map(problem).collect()
+    }
+
+    /// Like [`Self::unfit`], but also with the listed tables that are missing.
+    pub(super) fn problems(&self, filter: &Filter) -> Problems {
+        let listed = filter.selection.rules.iter().map(Rule::name);
+        let missing = listed.filter(|name| !self.tables.contains_key(name));
+        missing
+            .map(|name| (name, MISSING.to_owned()))
+            .chain(self.unfit())
+            .collect()
     }
 
     /// Whether the name is a view, a sequence, or a captured table's shadow in an online schema change.
@@ -204,12 +206,14 @@ impl Catalog {
     }
 }
 
-/// Finds an entry of `exclude_tables` that matches no table: the intended table may then be captured.
-pub(super) async fn misspelled_exclusion(
+/// The entries of `exclude_tables` that match no table.
+pub(super) async fn misspelled_exclusions(
     connection: &mut Conn,
     filter: &Filter,
-) -> Result<Option<String>> {
+) -> Result<Vec<String>> {
+    let mut misspelled = Vec::new();
     for rule in filter
+        .selection
         .excluded
         .iter()
         .filter(|_| filter.selection.rules.is_empty())
@@ -231,9 +235,7 @@ pub(super) async fn misspelled_exclusion(
                 _ => return Err(error),
             },
         };
-        if is_missing {
-            return Ok(Some(rule.name()));
-        }
+        misspelled.extend(is_missing.then(|| rule.name()));
     }
-    Ok(None)
+    Ok(misspelled)
 }

@@ -14,7 +14,7 @@ use super::log::{Disconnected, Log, Start};
 use super::output::{Mapped, Output};
 use super::server::Position;
 use super::transaction::{Entry, Extent, Transaction};
-use crate::error::{Permanent, permanent};
+use crate::error::{permanent, table_error};
 use crate::source::event::Origin;
 use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row};
@@ -22,11 +22,8 @@ use crate::source::table::{Change, Row};
 /// A table gets a new ID whenever the server opens it again.
 const MAX_MAPS: usize = 256;
 
-fn unreadable(name: &Name, error: anyhow::Error) -> anyhow::Error {
-    if error.is::<Permanent>() {
-        return error;
-    }
-    permanent!("cannot read a change of {name}: {error:#}")
+fn unreadable(name: &Name, error: &anyhow::Error) -> anyhow::Error {
+    table_error!("cannot read a change of {name}: {error:#}")
 }
 
 pub(super) fn key(row: &Row<'_>, positions: &[usize]) -> Vec<Option<String>> {
@@ -117,8 +114,9 @@ impl Output<'_> {
             return Ok(());
         }
         let name = map::table_name(event)?;
-        let map = TableMap::parse(event, self.server.is_mariadb)
-            .map_err(|error| unreadable(&name, error))?;
+        let map = TableMap::parse(event, self.server.is_mariadb).map_err(|error| {
+            permanent!("cannot read the columns of {name} in the log: {error:#}")
+        })?;
         let layout = self.rule(&name).filter(|_| map.has_names).map(|rule| {
             let captured = self.catalog.tables.get(&rule.name());
             Layout::new(
@@ -129,9 +127,6 @@ impl Output<'_> {
                 self.config.include_types,
             )
         });
-        let layout = layout
-            .transpose()
-            .map_err(|error| unreadable(&name, error))?;
         let mapped = Mapped {
             event: event.to_vec(),
             name,
@@ -158,8 +153,16 @@ impl Output<'_> {
         let Mapped {
             name, map, layout, ..
         } = &*mapped;
-        let rows = Rows::parse(code, data, map).map_err(|error| unreadable(name, error))?;
-        let rows = rows.filter(|_| map.has_names);
+        let rows = match Rows::parse(code, data, map) {
+            Ok(rows) => rows.filter(|_| map.has_names),
+            Err(error) if layout.is_none() => return Err(unreadable(name, &error)),
+            Err(error) => {
+                self.cascade(name, Some(action), |_| true);
+                return self
+                    .roster
+                    .skip(&name.to_string(), unreadable(name, &error));
+            }
+        };
         self.cascade(name, Some(action), |reference| {
             rows.as_ref()
                 .is_none_or(|rows| changes_columns(rows, map, &reference.columns))
@@ -172,21 +175,22 @@ impl Output<'_> {
         };
         // Without a key, copying a row that was already published would duplicate it.
         if !layout.table.has_visible_key() {
-            self.notes.clean.remove(&layout.name);
+            self.require_truncate(&layout.name);
         }
-        let state = &self.progress.state;
         origin.awaits_copy = layout.table.marks_copies()
             && self.config.snapshot.mode != SnapshotMode::InitialOnly
-            && state.copies.pending.contains_key(&layout.name)
-            && !state.copied.contains(&layout.name);
+            && self.roster.awaits_copy(&layout.name);
+        self.progress.saved.note_change(&layout.name);
         for images in rows.changes() {
-            let [before, after] = images
-                .map_err(|error| unreadable(name, error))?
-                .map(|image| {
-                    let row = image.map_or(Ok(None), |image| layout.row(map, &image));
-                    row.map_err(|error| unreadable(name, error))
-                });
-            let (before, after) = (before?, after?);
+            let row = |image: Option<_>| image.map_or(Ok(None), |image| layout.row(map, &image));
+            let (before, after) = match images.and_then(|[old, new]| Ok((row(old)?, row(new)?))) {
+                Ok(rows) => rows,
+                Err(error) => {
+                    self.roster.skip(&layout.name, unreadable(name, &error))?;
+                    origin.sequence += 1;
+                    continue;
+                }
+            };
             if let Some(window) = self.notes.window(&layout.name) {
                 window.is_changed = true;
                 let result = after.clone().map(Change::Insert);
@@ -203,10 +207,11 @@ impl Output<'_> {
                 (Some(row), None) => Change::Delete(row),
                 (before, Some(row)) => Change::Update(before, row),
             };
-            layout
+            let published = layout
                 .table
                 .publish(change, origin, &mut self.publisher)
-                .await?;
+                .await;
+            published.or_else(|error| self.roster.skip(&layout.name, error))?;
         }
         Ok(())
     }

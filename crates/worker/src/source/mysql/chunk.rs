@@ -5,8 +5,9 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::select::{self, Order, Select};
-use crate::source::copy::{CHUNK_BYTES, ChunkRows, Cursor};
+use crate::source::copy::{CHUNK_BYTES, ChunkRows};
 use crate::source::table::{Cell, Row};
+use crate::source::table_state::Cursor;
 
 pub(super) struct Chunk {
     pub(super) rows: Vec<Row<'static>>,

@@ -15,7 +15,7 @@ const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_s
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     pub(crate) host: String,
-    pub(crate) port: Option<u16>,
+    port: Option<u16>,
     database: Option<String>,
     pub(crate) user: String,
     pub(crate) password: Option<String>,
@@ -28,6 +28,8 @@ pub(crate) struct Config {
     include_tables: Vec<Value>,
     #[serde(default)]
     exclude_tables: Vec<Value>,
+    #[serde(default)]
+    pub(crate) skip_failing_tables: bool,
     topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,
@@ -35,10 +37,15 @@ pub(crate) struct Config {
     pub(crate) include_types: bool,
 }
 
+impl Config {
+    pub(crate) fn port(&self) -> u16 {
+        self.port.unwrap_or(3306)
+    }
+}
+
 /// Which of the server's tables are captured.
 pub(crate) struct Filter {
     pub(crate) selection: Selection,
-    pub(crate) excluded: Vec<Rule>,
     database: Option<String>,
 }
 
@@ -48,9 +55,9 @@ impl Filter {
         Ok(Self {
             selection: Selection::new(
                 rules(&config.include_tables)?,
+                rules(&config.exclude_tables)?,
                 config.topic_routing.as_deref().unwrap_or(topic),
             )?,
-            excluded: rules(&config.exclude_tables)?,
             database: config.database.clone(),
         })
     }
@@ -74,12 +81,12 @@ impl Filter {
 
     /// Also true for an excluded table's shadow table, to which an online schema change copies all rows.
     pub(crate) fn is_excluded(&self, name: &Name) -> bool {
-        let names = |table: &str| {
-            self.excluded
-                .iter()
-                .any(|rule| rule.is_for(&name.schema, table))
-        };
+        let names = |table: &str| self.selection.excludes(&name.schema, table);
         names(&name.table) || (!self.is_listed(name) && originals(&name.table).any(names))
+    }
+
+    pub(crate) fn fingerprint(&self) -> u32 {
+        self.selection.fingerprint(self.database.as_slice())
     }
 
     pub(crate) fn topic(&self, rule: &Rule) -> String {

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, SslOpts};
 
 use super::config::Config;
+use crate::source::address;
 use crate::tls::Mode;
 
 /// The limit of the protocol. The server sends every event, also those of other tables.
@@ -44,7 +45,7 @@ pub(crate) fn quote(identifier: &str) -> String {
 pub(crate) async fn connect(config: &Config) -> Result<Conn> {
     let options = OptsBuilder::default()
         .ip_or_hostname(&config.host)
-        .tcp_port(config.port.unwrap_or(3306))
+        .tcp_port(config.port())
         .user(Some(&config.user))
         .pass(config.password.as_ref())
         .prefer_socket(false)
@@ -65,10 +66,17 @@ pub(crate) async fn connect(config: &Config) -> Result<Conn> {
     };
     let result =
         tokio::time::timeout(Duration::from_secs(config.connect_timeout_secs), connect).await;
-    result
-        .context("timed out")
-        .flatten()
-        .context("cannot connect to MySQL; check host, port, user, password and tls")
+    result.context("timed out").flatten().map_err(|error| {
+        let login = [
+            ("password", config.password.as_deref().unwrap_or_default()),
+            ("user", &config.user),
+        ];
+        let advice = error_code(&error).and_then(|_| address::line_break(&login));
+        let advice = advice
+            .as_deref()
+            .unwrap_or("check host, port, user, password and tls");
+        error.context(format!("cannot connect to MySQL; {advice}"))
+    })
 }
 
 fn tls_options(config: &Config, mode: Mode) -> Result<Option<SslOpts>> {

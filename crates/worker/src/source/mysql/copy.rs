@@ -18,23 +18,28 @@ use anyhow::Result;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::catalog::NO_SUCH_TABLE;
+use super::catalog::{MISSING, NO_SUCH_TABLE};
 use super::changes::key;
 use super::chunk;
 use super::connection::{error_code, in_time};
 use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
 use super::locks::LOCK_TIMEOUT;
-use super::output::{Output, Window, readings};
+use super::output::{Output, Window};
 use super::piece::Piece;
 use super::select::{Order, Select};
 use super::server::{self};
 use super::stream::{Stopping, Stream};
+use crate::error::OfTable;
 use crate::source::copy::ChunkRows;
 use crate::source::event::Pass;
+use crate::source::roster::Problems;
 use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row, Table};
+use crate::source::table_state::Event;
 
 const DEADLOCK: u16 = 1213;
+/// The user lacks `SELECT` on the table or on a column.
+const DENIED: [u16; 2] = [1142, 1143];
 /// The schema, a column or the index is missing, or the table is newer than the snapshot.
 const REDEFINED: [u16; 5] = [NO_SUCH_TABLE, 1049, 1054, 1176, 1412];
 /// A checkpoint waits for the broker, so quick chunks share one.
@@ -84,7 +89,7 @@ impl Copier {
         match outcome {
             Outcome::Progress => {
                 output.notes.current.1 = None;
-                let is_done = !output.progress.state.copies.pending.contains_key(&table);
+                let is_done = !output.roster.copying().contains(&table);
                 if is_done
                     || self
                         .saved_at
@@ -110,7 +115,7 @@ impl Copier {
     /// others.
     fn choose(&mut self, output: &mut Output<'_>) -> Option<String> {
         let (current, waiting_for) = &output.notes.current;
-        let mut tables = output.progress.state.copies.pending.keys();
+        let mut tables = output.roster.copying().iter();
         let next = tables
             .clone()
             .find(|table| *table > current || (*table == current && waiting_for.is_none()));
@@ -128,13 +133,28 @@ impl Copier {
         table: &str,
         error: anyhow::Error,
     ) -> Result<Outcome> {
+        let cause = match (error.downcast_ref(), error_code(&error)) {
+            (Some(OfTable(cause)), _) => Some(cause.clone()),
+            (_, Some(code)) if DENIED.contains(&code) => {
+                Some(format!("the user may not read {table}: grant SELECT on it"))
+            }
+            _ => None,
+        };
+        if let Some(cause) =
+            cause.filter(|_| output.config.snapshot.mode != SnapshotMode::InitialOnly)
+        {
+            output.roster.apply(table, Event::CopyFailed(cause));
+            // The query may not have ended.
+            self.connection = connect(output).await?;
+            return Ok(Outcome::Progress);
+        }
         let what = match error_code(&error) {
             Some(LOCK_TIMEOUT | DEADLOCK) => {
                 format!("a lock on {table} that another session has or waits for")
             }
             Some(code) if REDEFINED.contains(&code) => {
                 // The stream also refreshes the table, but only if the DDL's session writes to the log.
-                refresh(output, table).await?;
+                output.reload(table).await?;
                 format!("the end of a change to the definition of {table}")
             }
             _ => return Err(error.context(format!("cannot copy {table}"))),
@@ -173,25 +193,22 @@ impl Copier {
             .get(name)
             .is_none_or(|table| table.problem.is_some())
         {
-            refresh(output, name).await?;
+            output.reload(name).await?;
         }
         let captured = output.catalog.tables.get(name);
         let Some(captured) = captured.filter(|table| table.problem.is_none()) else {
-            let problem = captured.and_then(|table| table.problem.clone());
+            let problem = captured.and_then(|table| table.problem.as_deref());
+            let problems =
+                Problems::from([(name.to_owned(), problem.unwrap_or(MISSING).to_owned())]);
             // If DDL is the cause, it will soon appear in the log and end or restart the copy.
-            output.progress.state.copies.pending.remove(name);
-            output.progress.state.copied.remove(name);
-            output.doubt(
-                name,
-                &problem
-                    .unwrap_or_else(|| "it is missing, or the user lacks SELECT on it".to_owned()),
-            );
+            output.roster.block(&problems, |_| false);
+            output.roster.apply(name, Event::CopyCancelled);
             return Ok(Outcome::Progress);
         };
         let table = captured.table(
             output.filter.topic(&captured.rule),
             output.config.include_types,
-        )?;
+        );
         // Records without a key cannot replace each other, and a masked key must not be in a checkpoint.
         let Some(index) = captured.index.as_ref().filter(|_| table.has_visible_key()) else {
             return self
@@ -202,7 +219,7 @@ impl Copier {
         let (select, order) = (Select::new(captured, &table), Order::new(captured, index));
         let mut positions: Vec<_> = index.parts.iter().map(|(position, _)| *position).collect();
         positions.sort_unstable();
-        let pending = output.progress.state.copies.pending.get(name);
+        let pending = output.roster.state(name).copy();
         let cursor = pending.and_then(|copy| copy.cursor.clone());
         if cursor.is_none() {
             // A `truncate` must precede the window, or it would remove the changes that replace dropped
@@ -220,11 +237,11 @@ impl Copier {
             cursor,
         );
         let Some(mut chunk) = in_time(read).await? else {
-            stream.output.invalidate(name, "its key has changed");
+            stream.output.roster.invalidate(name, "its key has changed");
             return Ok(Outcome::Progress);
         };
         let (count, is_last) = (chunk.rows.len() as u64, chunk.cursor.is_none());
-        let pending = stream.output.progress.state.copies.pending.get(name);
+        let pending = stream.output.roster.state(name).copy();
         self.pass.mark(pending.and_then(|copy| copy.id.clone()));
         if count == 0 && self.pass.origin.copy.is_some() {
             // The end needs a row. Any one can be published twice, because it has a key.
@@ -233,14 +250,11 @@ impl Copier {
                 .extend(in_time(chunk::any_row(&mut self.connection, &select)).await?);
         }
         let end = in_time(server::log_end(&mut self.connection)).await?;
-        stream.output.notes.window = Some(Window {
-            table: name.to_owned(),
-            keys: chunk.rows.iter().map(|row| key(row, &positions)).collect(),
-            ..Window::default()
-        });
+        let keys = chunk.rows.iter().map(|row| key(row, &positions)).collect();
+        stream.output.open_window(name, keys);
         stream.follow(&end).await?;
         let output = &mut stream.output;
-        let Some(window) = output.notes.window.take().filter(|window| !window.is_void) else {
+        let Some(window) = output.close_window() else {
             return Ok(Outcome::Progress);
         };
         move_to_stream(output, &mut self.pass);
@@ -262,7 +276,7 @@ impl Copier {
         if is_last {
             self.end(output, &table, last, window).await?;
         }
-        if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
+        if let Some(copy) = output.roster.copy_mut(name) {
             copy.rows += count;
             copy.cursor = chunk.cursor;
         }
@@ -271,18 +285,4 @@ impl Copier {
         }
         Ok(Outcome::Progress)
     }
-}
-
-async fn refresh(output: &mut Output<'_>, table: &str) -> Result<()> {
-    for name in readings(table) {
-        let Output {
-            catalog,
-            connection,
-            server,
-            filter,
-            ..
-        } = output;
-        in_time(catalog.refresh(connection, server, filter, &name)).await?;
-    }
-    Ok(())
 }

@@ -7,6 +7,7 @@ use mysql_async::prelude::Queryable;
 use super::output::Output;
 use crate::source::event::Pass;
 use crate::source::table::Table;
+use crate::source::table_state::Event;
 
 pub(super) const COMMITS: &str = "commits that are in the binary log but not yet visible, as when a semi-synchronous replica does not answer";
 
@@ -39,13 +40,10 @@ pub(super) async fn begin(
     table: &Table,
     pass: &mut Pass,
 ) -> Result<()> {
-    let copies = &mut output.progress.state.copies;
-    let mut id = copies.pending.get(name).and_then(|copy| copy.id.clone());
-    copies.request(name);
-    // Clear this now: by the end of the copy, the table may be stale for a new reason.
-    copies.stale.remove(name);
-    output.progress.state.repairs.remove(name);
-    pass.replaces = !output.notes.clean.contains(name);
+    output.roster.apply(name, Event::CopyBegan);
+    let copy = output.roster.state(name).copy();
+    let mut id = copy.and_then(|copy| copy.id.clone());
+    pass.replaces = !copy.is_some_and(|copy| copy.is_clean);
     if pass.replaces {
         // Save first, so that a worker killed after the `truncate` still copies the table.
         output.save().await?;
@@ -55,28 +53,19 @@ pub(super) async fn begin(
     if pass.replaces || id.is_none() {
         move_to_stream(output, pass);
         id = table.begin_copy(pass, &mut output.publisher).await?;
-        output.notes.clean.insert(name.to_owned());
     }
     pass.mark(id.clone());
-    output
-        .progress
-        .state
-        .copies
-        .pending
-        .entry(name.to_owned())
-        .or_default()
-        .id = id;
+    if let Some(copy) = output.roster.copy_mut(name) {
+        (copy.id, copy.is_clean) = (id, true);
+    }
     Ok(())
 }
 
 pub(super) fn finish(output: &mut Output<'_>, name: &str) {
     tracing::info!("{name} is copied");
-    output.notes.clean.remove(name);
-    let copy = output.progress.state.copies.pending.remove(name);
     let pace = output.notes.paces.entry(name.to_owned()).or_default();
-    pace.rows = copy.map_or(0, |copy| copy.rows);
-    if let Some(due) = output.progress.state.repairs.get_mut(name) {
-        *due = pace.next_copy(None);
-    }
-    output.progress.state.copied.insert(name.to_owned());
+    pace.rows = output.roster.state(name).copy().map_or(0, |copy| copy.rows);
+    output
+        .roster
+        .apply(name, Event::CopyEnded(Some(pace.next_copy(None))));
 }

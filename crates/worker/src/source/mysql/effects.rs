@@ -9,15 +9,16 @@ use super::binlog::references::Reference;
 use super::binlog::rows::Action;
 use super::captured::Captured;
 use super::connection::in_time;
-use super::output::{Output, readings};
+use super::output::{GONE, Output, readings};
 use crate::error::permanent;
 use crate::source::event::Origin;
-use crate::source::selection::{Rule, SnapshotMode};
+use crate::source::roster::Problems;
+use crate::source::selection::Rule;
 use crate::source::table::{Change, Table};
+use crate::source::table_state::{Event, TableState};
 
 const STATEMENT: &str =
     "a session logged a statement instead of its rows (set binlog_format = ROW)";
-const GONE: &str = "it was dropped or renamed: create it again, or remove it from include_tables";
 
 /// The effect of one statement on a table name.
 struct Renaming {
@@ -43,7 +44,7 @@ impl Output<'_> {
             self.known_tables()
         };
         // Refresh first, because the catalog determines which names are captured.
-        self.refresh(effects).await?;
+        let refreshed = self.refresh(effects).await?;
         let mut renamings = BTreeMap::new();
         for effect in effects {
             match effect {
@@ -57,10 +58,10 @@ impl Output<'_> {
                     if !if_exists || known.contains(&name.to_string()) {
                         self.dropped(name, origin).await?;
                     }
-                    self.progress.state.hidden.remove(&name.to_string());
+                    self.reveal(&name.to_string());
                 }
                 Effect::SchemaDropped(schema) => {
-                    let hidden = self.progress.state.hidden.clone();
+                    let hidden = self.roster.names(|state| *state == TableState::Hidden);
                     let names = known
                         .iter()
                         .chain(&hidden)
@@ -68,7 +69,7 @@ impl Output<'_> {
                     let names: Vec<_> = names.filter(|name| name.schema == *schema).collect();
                     for name in names {
                         self.dropped(&name, origin).await?;
-                        self.progress.state.hidden.remove(&name.to_string());
+                        self.reveal(&name.to_string());
                     }
                 }
                 Effect::Renamed { from, to } => self.note_renaming(&mut renamings, from, to),
@@ -109,10 +110,21 @@ impl Output<'_> {
         for (name, renaming) in renamings {
             self.renamed(&name, &renaming, origin).await?;
         }
+        if !refreshed.is_empty() {
+            self.review(&refreshed, Problems::new());
+        }
         Ok(())
     }
 
-    async fn refresh(&mut self, effects: &[Effect]) -> Result<()> {
+    /// Notes that a name no longer refers to the rows of an excluded table.
+    fn reveal(&mut self, table: &str) {
+        if self.roster.is_hidden(table) {
+            self.roster.forget(table);
+        }
+    }
+
+    /// Returns the tables whose definitions it has read.
+    async fn refresh(&mut self, effects: &[Effect]) -> Result<BTreeSet<String>> {
         let mut names = BTreeSet::new();
         for effect in effects {
             match effect {
@@ -140,12 +152,12 @@ impl Output<'_> {
                 _ => {}
             }
         }
-        for name in names {
+        for name in &names {
             let table = name.to_string();
             let old_key = self.catalog.tables.get(&table).map(|old| old.key.clone());
             in_time(
                 self.catalog
-                    .refresh(&mut self.connection, self.server, self.filter, &name),
+                    .refresh(&mut self.connection, self.server, self.filter, name),
             )
             .await?;
             let Some(new) = self.catalog.tables.get(&table) else {
@@ -153,18 +165,18 @@ impl Output<'_> {
             };
             // Without a primary key, a unique index serves as one. After a restart the catalog has
             // the new key already, while the cursor of a copy may still be of the old one.
-            let pending = self.progress.state.copies.pending.get(&table);
+            let pending = self.roster.state(&table).copy();
             let has_cursor = pending.is_some_and(|copy| copy.cursor.is_some());
             if old_key.is_some_and(|key| key != new.key) || (has_cursor && !new.has_primary_key) {
-                self.replaced(&name, "its key may have changed");
+                self.replaced(name, "its key may have changed");
             }
         }
-        Ok(())
+        Ok(names.iter().map(Name::to_string).collect())
     }
 
     fn replaced(&mut self, name: &Name, cause: &str) {
         if self.rule(name).is_some() {
-            self.invalidate(&name.to_string(), cause);
+            self.roster.invalidate(&name.to_string(), cause);
         }
     }
 
@@ -177,31 +189,26 @@ impl Output<'_> {
             window.keys.clear();
             (window.is_changed, window.newest) = (true, None);
         }
-        self.progress.state.copies.stale.remove(&rule.name());
+        self.roster.apply(&rule.name(), Event::Matched);
         Ok(())
     }
 
     /// The log has all rows of a new table. `CREATE TABLE IF NOT EXISTS` may have done nothing, but
     /// then the table is known already.
     fn created(&mut self, name: &Name) {
-        let (table, is_captured) = (name.to_string(), self.rule(name).is_some());
-        let state = &mut self.progress.state;
-        if state
-            .copies
-            .stale
-            .get(&table)
-            .is_some_and(|cause| cause == GONE)
-        {
-            state.copies.stale.remove(&table);
+        let table = name.to_string();
+        if self.is_gone(&table) {
+            self.roster.apply(&table, Event::Matched);
         }
-        let may_copy = self.config.snapshot.mode != SnapshotMode::Never;
-        if is_captured && may_copy && !state.copies.pending.contains_key(&table) {
-            if self.config.include_types && !state.copied.contains(&table) {
-                // Only a copy tells readers the columns of an empty table, and that they have all of it.
-                state.copies.request(&table);
+        let captured = self.catalog.tables.get(&table);
+        if self.rule(name).is_some() && captured.is_none_or(|it| it.problem.is_none()) {
+            // Only a copy tells readers the columns of an empty table, and that they have all of it.
+            let event = if self.config.include_types {
+                Event::Found
             } else {
-                state.copied.insert(table);
-            }
+                Event::Created
+            };
+            self.roster.apply(&table, event);
         }
     }
 
@@ -210,21 +217,15 @@ impl Output<'_> {
             return Ok(());
         };
         self.truncate(&rule, origin).await?;
-        self.forget(&rule.name());
-        // A listed table must exist, or the next start fails.
+        self.roster.forget(&rule.name());
         if self.filter.is_listed(name) {
-            self.progress
-                .state
-                .copies
-                .stale
-                .insert(rule.name(), GONE.to_owned());
+            self.roster.list(&rule.name(), GONE);
         }
         Ok(())
     }
 
     fn note_renaming(&self, renamings: &mut BTreeMap<Name, Renaming>, from: &Name, to: &Name) {
-        let is_secret =
-            self.filter.is_excluded(from) || self.progress.state.hidden.contains(&from.to_string());
+        let is_secret = self.filter.is_excluded(from) || self.roster.is_hidden(&from.to_string());
         let first = |existed, is_secret| Renaming {
             existed,
             exists: existed,
@@ -249,21 +250,21 @@ impl Output<'_> {
         if renaming.existed && !renaming.exists {
             self.dropped(name, origin).await?;
         }
-        self.progress.state.hidden.remove(&table);
+        self.reveal(&table);
         if !renaming.exists || self.rule(name).is_none() {
             return Ok(());
         }
         // Rules match by name, but an excluded table that is renamed to `…_backup` must stay excluded. A
         // table that replaces a captured table is meant to be captured.
         let takes_place = self.filter.is_listed(name)
-            || (renaming.existed && self.progress.state.copied.contains(&table));
+            || (renaming.existed && self.roster.state(&table).is_copied());
         if renaming.is_secret && !takes_place {
-            self.forget(&table);
-            self.progress.state.hidden.insert(table);
+            self.roster.apply(&table, Event::Concealed);
         } else {
             // The cause of an earlier entry, such as that the table is gone, no longer holds.
-            self.progress.state.copies.stale.remove(&table);
-            self.invalidate(&table, "another table was renamed to it");
+            self.roster.apply(&table, Event::Matched);
+            self.roster
+                .invalidate(&table, "another table was renamed to it");
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ impl Layout {
         (rule, topic): (&Rule, String),
         captured: Option<&Captured>,
         include_types: bool,
-    ) -> Result<Self> {
+    ) -> Self {
         let checked = captured.map_or(&[][..], |table| &table.checked);
         let row_end = captured.and_then(|table| table.row_end.as_ref());
         // Skip MariaDB's internal columns. The hash of a long unique value would bypass its mask.
@@ -69,8 +69,8 @@ impl Layout {
             names.push(column.name.clone());
         }
         let key_names: Vec<_> = key.iter().map(|index| names[*index].clone()).collect();
-        let table = Table::new(rule, topic, &names, &key_names, checked)?;
-        Ok(Self {
+        let table = Table::new(rule, topic, &names, &key_names, checked);
+        Self {
             name: rule.name(),
             table: if include_types {
                 table.with_types(types)
@@ -80,7 +80,7 @@ impl Layout {
             columns,
             key,
             row_end,
-        })
+        }
     }
 
     /// Returns `None` for a row in the history of a versioned table.

@@ -46,8 +46,10 @@ use self::server::Server;
 use self::stream::{Stopping, Stream};
 use super::checkpoint::{self, Checkpoints, Memory, Source, Traces};
 use super::marks::Check;
+use super::overlap;
 use super::publisher::{Publisher, Target};
-use super::selection::SnapshotMode;
+use super::roster::{self, Policy};
+use super::selection::{SnapshotMode, check_exclusions};
 use super::watchdog::{Reconnect, Watchdog};
 use crate::connector::{Connector, Context};
 use crate::error::Permanent;
@@ -125,22 +127,25 @@ impl Mysql {
         Ok((names, error))
     }
 
-    async fn check_exclusions(
+    /// Fails if the source must not start with this selection of tables.
+    async fn check_tables(
         &self,
         context: &Context,
         connection: &mut Conn,
+        catalog: &Catalog,
         has_run: bool,
     ) -> Result<()> {
-        let Some(name) = catalog::misspelled_exclusion(connection, &self.filter).await? else {
-            return Ok(());
-        };
-        let error = anyhow!(
-            "exclude_tables names {name}, but no table has exactly that name: correct or remove it"
+        let problems = catalog.problems(&self.filter);
+        let has_table = catalog.tables.values().any(|it| it.problem.is_none());
+        // A source that ends could not keep reporting a problem.
+        let may_list = (has_table || has_run) && !self.is_finite();
+        ensure!(problems.is_empty() || may_list, roster::describe(&problems));
+        ensure!(
+            has_table || !problems.is_empty(),
+            "there is no table to capture: check database, and grant SELECT"
         );
-        // Fail only at the first start. Later, the excluded table may simply have been dropped.
-        ensure!(has_run, error);
-        context.status.error(&error);
-        Ok(())
+        let misspelled = catalog::misspelled_exclusions(connection, &self.filter).await?;
+        check_exclusions(&context.status, &misspelled, has_run)
     }
 
     async fn start<'a>(
@@ -155,8 +160,10 @@ impl Mysql {
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
         let is_first_attempt = self.is_first_attempt.load(Ordering::Relaxed);
-        let progress = if self.is_finite() {
-            self.check_exclusions(context, &mut connection, false)
+        let parts = [&*server.identity, &config.host, ""];
+        publisher.database = overlap::database_id(parts, config.port());
+        let mut progress = if self.is_finite() {
+            self.check_tables(context, &mut connection, &catalog, false)
                 .await?;
             let mut progress = Progress::unsaved(Database {
                 config,
@@ -173,16 +180,14 @@ impl Mysql {
             if let Some(error) = refusal.take_if(|_| !has_run) {
                 return Err(error);
             }
-            self.check_exclusions(context, &mut connection, has_run)
+            self.check_tables(context, &mut connection, &catalog, has_run)
                 .await?;
             let source = Source {
                 mode: config.snapshot.mode,
-                topics: catalog
-                    .tables
-                    .values()
-                    .map(|table| filter.topic(&table.rule))
+                tables: (catalog.tables.iter())
+                    .map(|(name, table)| (name.clone(), filter.topic(&table.rule)))
                     .collect(),
-                tables: catalog.tables.keys().cloned().collect(),
+                selection: filter.fingerprint(),
                 traces: Traces::None,
             };
             let database = Database {
@@ -201,6 +206,11 @@ impl Mysql {
             // new columns and tables.
             catalog = Catalog::load(&mut connection, server, filter).await?;
         }
+        let policy = Policy {
+            mode: config.snapshot.mode,
+            skips: config.skip_failing_tables && !self.is_finite(),
+        };
+        let roster = progress.load_tables((context, &self.memory.verdicts), policy);
         let mut output = Output {
             context,
             config,
@@ -210,15 +220,11 @@ impl Mysql {
             catalog,
             publisher,
             progress,
-            verdicts: &self.memory.verdicts,
+            roster,
+            unlogged,
             notes: Notes::default(),
         };
-        output
-            .plan(
-                is_first_attempt && config.snapshot.mode == SnapshotMode::Always,
-                unlogged,
-            )
-            .await?;
+        output.plan(is_first_attempt).await?;
         self.is_first_attempt.store(false, Ordering::Relaxed);
         if let Some(error) = refusal {
             return Err(error);
@@ -228,7 +234,7 @@ impl Mysql {
 
     async fn work(&self, stream: &mut Stream<'_>) -> Result<()> {
         loop {
-            if stream.output.progress.state.copies.pending.is_empty() {
+            if stream.output.roster.copying().is_empty() {
                 if self.is_finite() {
                     stream.output.flush().await?;
                     return stream.output.publisher.check(Check::Full).await;
@@ -238,7 +244,7 @@ impl Mysql {
             }
             let mut copier = Copier::open(&stream.output).await?;
             stream.output.context.status.set(State::Running);
-            while !stream.output.progress.state.copies.pending.is_empty() {
+            while !stream.output.roster.copying().is_empty() {
                 copier.step(stream).await?;
             }
         }

@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use chrono::Utc;
 use mysql_async::Conn;
 
 use super::binlog::effect::Name;
@@ -15,16 +14,18 @@ use super::config::{Config, Filter};
 use super::connection::in_time;
 use super::layout::Layout;
 use super::pace::Pace;
-use super::progress::Progress;
+use super::progress::{Progress, UNLOGGED};
 use super::server::Server;
 use crate::connector::Context;
-use crate::source::command;
 use crate::source::publisher::Publisher;
+use crate::source::recipe::Recipe;
+use crate::source::roster::{Problems, Roster};
 use crate::source::selection::{Rule, SnapshotMode};
 use crate::source::table::Change;
-use crate::source::verdicts::{self, Verdicts};
-use crate::status::StaleTable;
+use crate::source::table_state::{Event, Repair};
 
+pub(super) const GONE: &str =
+    "it was dropped or renamed: create it again, or remove it from include_tables";
 /// Limits the copies caused by a session that keeps writing without logging rows.
 const MAX_REPEATED_COPIES: u32 = 3;
 
@@ -37,15 +38,15 @@ pub(super) struct Output<'a> {
     pub(super) catalog: Catalog,
     pub(super) publisher: Publisher,
     pub(super) progress: Progress<'a>,
-    pub(super) verdicts: &'a Verdicts,
+    pub(super) roster: Roster<'a>,
+    /// The tables whose changes the server does not log.
+    pub(super) unlogged: BTreeSet<String>,
     pub(super) notes: Notes,
 }
 
 /// State that is kept only in memory.
 #[derive(Default)]
 pub(super) struct Notes {
-    /// The tables whose copy needs no `truncate`, because all their published records are still correct.
-    pub(super) clean: HashSet<String>,
     pub(super) window: Option<Window>,
     /// The table that was last copied from, and what its copy waits for.
     pub(super) current: (String, Option<String>),
@@ -72,28 +73,18 @@ pub(super) struct Window {
     pub(super) is_changed: bool,
     /// The result of the last change, unless that was a `TRUNCATE`.
     pub(super) newest: Option<(Arc<Mapped>, Change<'static>)>,
-    /// The rows are obsolete, because the copy has restarted or the table was dropped.
-    pub(super) is_void: bool,
 }
 
 impl Notes {
     pub(super) fn window(&mut self, table: &str) -> Option<&mut Window> {
         self.window.as_mut().filter(|window| window.table == table)
     }
-
-    /// Drops what was read of a table, and what was known about its records.
-    fn reset(&mut self, table: &str) {
-        self.clean.remove(table);
-        if let Some(window) = self.window(table) {
-            window.is_void = true;
-        }
-    }
 }
 
 impl Output<'_> {
     pub(super) fn rule(&self, name: &Name) -> Option<Rule> {
         let rule = self.filter.rule(name)?;
-        let is_hidden = self.progress.state.hidden.contains(&rule.name());
+        let is_hidden = self.roster.is_hidden(&rule.name());
         (!is_hidden && !self.catalog.ignores(name, self.filter)).then_some(rule)
     }
 
@@ -104,37 +95,44 @@ impl Output<'_> {
 
     /// The tables that are captured now, or that have records.
     pub(super) fn known_tables(&self) -> BTreeSet<String> {
-        let state = &self.progress.state;
-        let existing = self
-            .catalog
-            .tables
-            .keys()
-            .filter(|name| !state.hidden.contains(*name));
-        let unfinished = state.copies.pending.keys().chain(state.copies.stale.keys());
-        existing
-            .chain(&state.copied)
-            .chain(unfinished)
-            .cloned()
-            .collect()
-    }
-
-    /// Handles a table whose rows were added or removed without row events in the log.
-    pub(super) fn invalidate(&mut self, table: &str, cause: &str) {
-        self.verdicts.note_doubt(table);
-        self.notes.reset(table);
-        let copies = &mut self.progress.state.copies;
-        copies.invalidate(self.context, self.config.snapshot.mode, table, cause);
+        let mut tables = self.roster.names(|_| true);
+        tables.extend(self.catalog.tables.keys().cloned());
+        tables.retain(|table| !self.roster.is_hidden(table));
+        tables
     }
 
     pub(super) fn invalidate_all(&mut self, cause: &str) {
         for table in self.known_tables() {
-            self.invalidate(&table, cause);
+            self.roster.invalidate(&table, cause);
+        }
+    }
+
+    /// Begins to watch a table, of which rows were read or are read next.
+    pub(super) fn open_window(&mut self, table: &str, keys: HashSet<Vec<Option<String>>>) {
+        self.roster.restarted.clear();
+        self.notes.window = Some(Window {
+            table: table.to_owned(),
+            keys,
+            ..Window::default()
+        });
+    }
+
+    /// Returns `None` if the rows are obsolete, because the copy has restarted or the table was dropped.
+    pub(super) fn close_window(&mut self) -> Option<Window> {
+        let window = self.notes.window.take();
+        window.filter(|window| !self.roster.restarted.contains(&window.table))
+    }
+
+    /// Makes the copy of a table begin with a `truncate`.
+    pub(super) fn require_truncate(&mut self, table: &str) {
+        if let Some(copy) = self.roster.copy_mut(table) {
+            copy.is_clean = false;
         }
     }
 
     /// Whether a copy is pending that has read nothing yet, and will therefore see a change.
     fn awaits_copy(&mut self, table: &str) -> bool {
-        let pending = self.progress.state.copies.pending.get(table);
+        let pending = self.roster.state(table).copy();
         pending.is_some_and(|copy| copy.cursor.is_none()) && self.notes.window(table).is_none()
     }
 
@@ -148,7 +146,7 @@ impl Output<'_> {
             .or_default();
         *count = count.saturating_add(is_new.into());
         if *count <= MAX_REPEATED_COPIES {
-            self.invalidate(table, cause);
+            self.roster.invalidate(table, cause);
         } else {
             self.doubt(table, cause);
         }
@@ -156,59 +154,30 @@ impl Output<'_> {
 
     /// Reports a table as possibly stale, and copies it only later, because the cause is likely to recur.
     pub(super) fn doubt(&mut self, table: &str, cause: &str) {
-        self.verdicts.note_doubt(table);
-        self.notes.clean.remove(table);
+        self.require_truncate(table);
         if let Some(window) = self.notes.window(table) {
             window.is_changed = true;
         }
         if self.awaits_copy(table) {
             return;
         }
-        self.plan_repair(table);
-        if self.progress.state.copies.stale.contains_key(table) {
-            return;
-        }
-        let command = command::copy(self.context, table);
-        self.context.status.error(&anyhow!(
-            "the records of {table} may differ from the table, because {cause}; to copy it again, run `{command}`"
-        ));
-        let stale = &mut self.progress.state.copies.stale;
-        stale.insert(table.to_owned(), cause.to_owned());
-    }
-
-    fn plan_repair(&mut self, table: &str) {
-        let repairs = &mut self.progress.state.repairs;
-        if let Some(captured) = self.catalog.tables.get(table)
-            && captured.problem.is_none()
-            && !matches!(
-                self.config.snapshot.mode,
-                SnapshotMode::Never | SnapshotMode::InitialOnly
+        let repair = if self.roster.may_copy() {
+            let rows = self
+                .catalog
+                .tables
+                .get(table)
+                .and_then(|it| it.estimated_rows);
+            Repair::At(
+                self.notes
+                    .paces
+                    .entry(table.to_owned())
+                    .or_default()
+                    .next_copy(rows),
             )
-            && !repairs.contains_key(table)
-        {
-            let pace = self.notes.paces.entry(table.to_owned()).or_default();
-            repairs.insert(table.to_owned(), pace.next_copy(captured.estimated_rows));
-        }
-    }
-
-    fn begin_due_repairs(&mut self) {
-        let state = &mut self.progress.state;
-        for (table, due) in std::mem::take(&mut state.repairs) {
-            let cause = state.copies.stale.get(&table);
-            let Some(cause) = cause.filter(|_| self.config.snapshot.mode != SnapshotMode::Never)
-            else {
-                continue;
-            };
-            // A copy that began again at each change would never end.
-            if Utc::now() < due || state.copies.pending.contains_key(&table) {
-                state.repairs.insert(table, due);
-                continue;
-            }
-            tracing::warn!("{table} is copied again, because {cause}");
-            state.copies.request(&table);
-            self.notes.reset(&table);
-            self.notes.paces.entry(table).or_default().note_repeat();
-        }
+        } else {
+            Repair::WhenAllowed
+        };
+        self.roster.doubt(table, cause, repair);
     }
 
     pub(super) fn doubt_all(&mut self, cause: &str) {
@@ -217,67 +186,99 @@ impl Output<'_> {
         }
     }
 
-    pub(super) fn forget(&mut self, table: &str) {
-        self.notes.reset(table);
-        self.progress.state.repairs.remove(table);
-        self.progress.state.copied.remove(table);
-        self.progress.state.copies.finish(table);
-    }
-
-    /// Plans the copies at startup. With `again`, all tables are copied.
-    pub(super) async fn plan(&mut self, again: bool, unlogged: BTreeSet<String>) -> Result<()> {
-        let (filter, catalog, state) = (self.filter, &self.catalog, &mut self.progress.state);
-        let is_selected = |table: &str| {
-            readings(table)
-                .any(|name| filter.rule(&name).is_some() && !catalog.ignores(&name, filter))
-        };
-        // A table that is no longer selected misses changes, and needs a new copy if it returns.
-        state.copied.retain(|table| is_selected(table));
-        state.copies.retain(is_selected);
-        state.hidden.retain(|table| {
-            is_selected(table) && !readings(table).any(|name| filter.is_listed(&name))
-        });
-        let is_first = std::mem::take(&mut self.progress.saved.is_new);
-        for table in catalog
-            .tables
-            .keys()
-            .filter(|table| !state.hidden.contains(*table))
-        {
-            let is_known = state.copied.contains(table) || state.copies.pending.contains_key(table);
-            if (again || !is_known) && self.config.snapshot.mode != SnapshotMode::Never {
-                state.copies.request(table);
-                self.notes.clean.extend(is_first.then(|| table.clone()));
+    /// Captures these tables as the catalog has them now, or lists their problems together with `others`.
+    pub(super) fn review(&mut self, tables: &BTreeSet<String>, mut others: Problems) {
+        for name in tables {
+            let Some(table) = self.catalog.tables.get(name) else {
+                continue;
+            };
+            if self.unlogged.contains(name) {
+                others.insert(name.clone(), UNLOGGED.to_owned());
+            }
+            if let Some(problem) = &table.problem {
+                others.insert(name.clone(), problem.clone());
+            } else {
+                let topic = self.filter.topic(&table.rule);
+                let recipe = Recipe::new(&table.rule, topic, self.config.include_types);
+                self.roster.capture(name, recipe, &table.names());
             }
         }
-        let before = std::mem::replace(&mut state.unlogged, unlogged.clone());
-        for table in before.difference(&unlogged) {
-            if self.catalog.tables.contains_key(table) {
-                self.invalidate(table, "the server did not log its changes for some time");
+        let exists = |name: &str| tables.contains(name) && self.catalog.tables.contains_key(name);
+        self.roster.block(&others, exists);
+    }
+
+    /// Reads the definition of a table again, which can change without an entry in the log.
+    pub(super) async fn reload(&mut self, table: &str) -> Result<()> {
+        for name in readings(table) {
+            let refresh =
+                self.catalog
+                    .refresh(&mut self.connection, self.server, self.filter, &name);
+            in_time(refresh).await?;
+        }
+        self.notes.maps.clear();
+        Ok(())
+    }
+
+    /// Plans the copies at startup.
+    pub(super) async fn plan(&mut self, is_first_attempt: bool) -> Result<()> {
+        let (filter, catalog) = (self.filter, &self.catalog);
+        // A table that is no longer selected misses changes, and needs a new copy if it returns.
+        self.roster.deselect(|table, _| {
+            readings(table)
+                .any(|name| filter.rule(&name).is_some() && !catalog.ignores(&name, filter))
+        });
+        for table in filter.selection.rules.iter().map(Rule::name) {
+            if self.roster.is_hidden(&table) {
+                self.roster.forget(&table);
+            }
+        }
+        self.roster.require(catalog.unfit())?;
+        if is_first_attempt {
+            self.roster.start();
+        }
+        let mut problems = catalog.problems(filter);
+        // The log has said why such a table is missing, and will show its return.
+        problems.retain(|table, _| !self.is_gone(table));
+        self.review(&self.catalog.tables.keys().cloned().collect(), problems);
+        let is_new = std::mem::take(&mut self.progress.saved.is_new);
+        let again =
+            is_first_attempt && self.config.snapshot.mode == SnapshotMode::Always && !is_new;
+        for (table, _) in self
+            .catalog
+            .tables
+            .iter()
+            .filter(|it| it.1.problem.is_none())
+        {
+            if again {
+                self.roster.invalidate(table, "the snapshot mode is always");
+            }
+            self.roster.apply(table, Event::Found);
+            if let Some(copy) = self.roster.copy_mut(table) {
+                copy.is_clean = is_new;
             }
         }
         for (table, cause) in std::mem::take(&mut self.progress.invalid) {
-            if !self.progress.state.hidden.contains(&table) {
-                self.invalidate(&table, cause);
-            }
+            self.roster.invalidate(&table, cause);
         }
         for table in &self.progress.take_lost_copies() & &self.known_tables() {
-            self.progress.state.copies.request(&table);
-            self.notes.reset(&table);
+            self.roster.apply(&table, Event::Requested);
         }
         self.take_requests().await?;
         self.save().await
     }
 
+    pub(super) fn is_gone(&self, table: &str) -> bool {
+        let doubt = self.roster.state(table).doubt();
+        doubt.is_some_and(|doubt| doubt.cause == GONE)
+    }
+
     async fn take_requests(&mut self) -> Result<()> {
         for table in self.progress.take_requests().await? {
-            let state = &mut self.progress.state;
             let is_selected = readings(&table).any(|name| self.filter.rule(&name).is_some());
-            let is_known =
-                self.catalog.tables.contains_key(&table) || state.copies.stale.contains_key(&table);
+            let is_known = self.catalog.tables.contains_key(&table)
+                || self.roster.state(&table).doubt().is_some();
             if is_selected && is_known {
-                state.hidden.remove(&table);
-                state.copies.request(&table);
-                self.notes.reset(&table);
+                self.roster.apply(&table, Event::Requested);
                 self.progress.note_copy(&table);
                 self.notes.maps.clear();
                 self.notes.repeated_copies.remove(&table);
@@ -290,33 +291,33 @@ impl Output<'_> {
         Ok(())
     }
 
-    fn apply_verdicts(&mut self) {
-        let state = &mut self.progress.state;
-        // A comparison also reads the hidden tables, whose copy would publish excluded rows.
-        let is_captured =
-            |table: &str| self.catalog.tables.contains_key(table) && !state.hidden.contains(table);
-        for table in self
-            .verdicts
-            .apply(self.context, &mut state.copies, is_captured)
-        {
-            self.invalidate(&table, verdicts::DIFFERS);
-        }
-    }
-
     /// Runs the periodic tasks, every few seconds.
     pub(super) async fn tick(&mut self) -> Result<()> {
-        if self.progress.take_due() {
-            if let Some(error) = in_time(self.server.replica_error(&mut self.connection)).await? {
-                self.progress.state.unlogged = self.catalog.tables.keys().cloned().collect();
-                self.save().await?;
-                return Err(error);
-            }
-            self.take_requests().await?;
-            self.apply_verdicts();
-            self.begin_due_repairs();
-            self.progress.save_if_behind(&mut self.publisher).await?;
-            self.report();
+        if !self.progress.take_due() {
+            return Ok(());
         }
+        if let Some(error) = in_time(self.server.replica_error(&mut self.connection)).await? {
+            self.unlogged = self.catalog.tables.keys().cloned().collect();
+            self.review(&self.unlogged.clone(), Problems::new());
+            self.save().await?;
+            return Err(error);
+        }
+        // The log does not say which tables a `GRANT` makes readable.
+        let blocked = &self.roster.names(|state| state.blocker().is_some()) - &self.unlogged;
+        for table in &blocked {
+            self.reload(table).await?;
+        }
+        self.review(&blocked, Problems::new());
+        self.take_requests().await?;
+        for table in self
+            .roster
+            .tick(|table| self.catalog.tables.contains_key(table))
+        {
+            self.notes.paces.entry(table).or_default().note_repeat();
+        }
+        self.progress.note_tables(&self.roster)?;
+        self.progress.save_if_behind(&mut self.publisher).await?;
+        self.report();
         Ok(())
     }
 
@@ -327,6 +328,7 @@ impl Output<'_> {
     }
 
     pub(super) async fn save(&mut self) -> Result<()> {
+        self.progress.note_tables(&self.roster)?;
         self.progress.save(&mut self.publisher).await?;
         self.report();
         Ok(())
@@ -336,9 +338,9 @@ impl Output<'_> {
     fn report(&self) {
         let state = &self.progress.state;
         let (current, waiting_for) = &self.notes.current;
-        let first = || state.copies.progress(state.copies.pending.keys().next()?);
-        let copy = state
-            .copies
+        let first = || self.roster.progress(self.roster.copying().first()?);
+        let copy = self
+            .roster
             .progress(current)
             .or_else(first)
             .map(|mut copy| {
@@ -350,31 +352,8 @@ impl Output<'_> {
                 copy.waiting_for = waiting_for.clone().filter(|_| copy.table == *current);
                 copy
             });
-        let mut stale_tables = state.copies.stale_tables();
-        for entry in &mut stale_tables {
-            if let Some(due) = state.repairs.get(&entry.table) {
-                let due = due.format("%F %T UTC");
-                entry.cause = format!("{}; it is copied again at {due}", entry.cause);
-            }
-        }
-        for (tables, cause) in [
-            (
-                &state.hidden,
-                "an excluded table was renamed to it: add it to exclude_tables, or request a copy to capture it",
-            ),
-            (
-                &state.unlogged,
-                "the server does not log its changes: check binlog-do-db, binlog-ignore-db and log_replica_updates",
-            ),
-        ] {
-            let entry = |table: &String| StaleTable {
-                table: table.clone(),
-                cause: cause.to_owned(),
-            };
-            stale_tables.extend(tables.iter().map(entry));
-        }
         let mut report = self.context.status.lock();
-        (report.copy, report.stale_tables) = (copy, stale_tables);
+        (report.copy, report.stale_tables) = (copy, self.roster.stale_tables());
         report.log_position = state
             .seeks_until
             .is_none()

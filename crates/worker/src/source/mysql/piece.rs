@@ -4,7 +4,7 @@
 //! the exact position of its snapshot. MariaDB tells it. MySQL does not, so the source reads the end
 //! of the log before and after it takes the snapshot, and tries again if the table changed between them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use super::config::Config;
 use super::connection::{error_code, in_time};
 use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
 use super::locks::{LOCK_TIMEOUT, wait_for_ddl};
-use super::output::{Output, Window};
+use super::output::Output;
 use super::select::Select;
 use super::server::{self, Position, Server};
 use super::stream::{Stopping, Stream};
@@ -69,13 +69,11 @@ impl Piece {
             return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
         };
         stream.follow(&low).await?;
-        stream.output.notes.window = Some(Window {
-            table: name.to_owned(),
-            ..Window::default()
-        });
+        stream.output.open_window(name, HashSet::new());
         stream.follow(&high).await?;
         let window = stream.output.notes.window(name);
-        let is_exact = window.is_some_and(|window| !window.is_changed && !window.is_void)
+        let is_exact = window.is_some_and(|window| !window.is_changed)
+            && !stream.output.roster.restarted.contains(name)
             && stream.xa_commits.is_empty();
         if !is_exact {
             *failures += 1;
@@ -99,7 +97,7 @@ impl Piece {
             stream.catch_up().await?;
         }
         let output = &mut stream.output;
-        if let Some(window) = output.notes.window.take().filter(|window| !window.is_void) {
+        if let Some(window) = output.close_window() {
             finish(output, name);
             if window.is_changed {
                 output.doubt(
@@ -230,20 +228,18 @@ async fn rows(
         .tables
         .get(name)
         .filter(|table| table.problem.is_none());
-    let Some(captured) =
-        captured.filter(|_| output.progress.state.copies.pending.contains_key(name))
-    else {
+    let Some(captured) = captured.filter(|_| output.roster.copying().contains(name)) else {
         return Ok(false);
     };
     let table = captured.table(
         output.filter.topic(&captured.rule),
         output.config.include_types,
-    )?;
+    );
     let select = Select::new(captured, &table);
     // Start the query first, so that no `truncate` is published if the query is blocked.
     let mut result = in_time(async { Ok(connection.exec_iter(select.all(), ()).await?) }).await?;
     begin(output, name, &table, pass).await?;
-    output.notes.clean.remove(name);
+    output.require_truncate(name);
     output.notes.current.1 = None;
     output.flush().await?;
     move_to_stream(output, pass);
@@ -257,7 +253,7 @@ async fn rows(
                 .publish(change, &mut pass.origin, &mut output.publisher)
                 .await?;
         }
-        if let Some(copy) = output.progress.state.copies.pending.get_mut(name) {
+        if let Some(copy) = output.roster.copy_mut(name) {
             copy.rows += 1;
         }
         if let Some(copy) = &mut output.context.status.lock().copy {

@@ -11,13 +11,20 @@ use super::log::{self, Log, Start as From};
 use super::server::{self, Position, Server};
 use super::state::State;
 use super::visibility;
+use crate::connector::Context;
 use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Source, Start};
 use crate::source::event::Generation;
 use crate::source::marks::Marks;
 use crate::source::publisher::Publisher;
+use crate::source::recipe::Recipes;
+use crate::source::roster::{Policy, RENUMBERED, Roster};
 use crate::source::selection::SnapshotMode;
+use crate::source::table_state::{Event, Repair, TableState};
 use crate::source::tail::Tail;
+use crate::source::verdicts::Verdicts;
 use crate::status::Status;
+
+pub(super) const UNLOGGED: &str = "the server does not log its changes: check binlog-do-db, binlog-ignore-db and log_replica_updates";
 
 pub(super) struct Progress<'a> {
     /// `None` in the snapshot mode `initial_only`.
@@ -31,6 +38,8 @@ pub(super) struct Progress<'a> {
     pub(super) invalid: Vec<(String, &'static str)>,
     /// The source starts at the end of the log, not at a checkpoint.
     pub(super) skips_log: bool,
+    /// Those of the checkpoint, until the roster takes them.
+    pub(super) recipes: Option<Recipes>,
 }
 
 /// What is needed to query the server about its log.
@@ -115,6 +124,7 @@ impl<'a> Progress<'a> {
             early: None,
             invalid: Vec::new(),
             skips_log: true,
+            recipes: Some(Recipes::new()),
         })
     }
 
@@ -152,13 +162,15 @@ impl<'a> Progress<'a> {
                     let mut state = database.state_at_end().await?;
                     if checked.is_some() && source.mode == SnapshotMode::Never {
                         let cause = "the source has started over without a copy";
-                        invalid.extend(source.tables.iter().map(|it| (it.clone(), cause)));
+                        invalid.extend(source.tables.keys().map(|it| (it.clone(), cause)));
                     }
                     state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
                     break (Checkpoint::first(state, generation), true);
                 }
             }
         };
+        invalid.extend(store.renumbered.iter().map(|it| (it.clone(), RENUMBERED)));
+        let recipes = store.recipes(&saved).await?;
         let Database {
             server, connection, ..
         } = database;
@@ -198,6 +210,7 @@ impl<'a> Progress<'a> {
             early,
             invalid,
             skips_log,
+            recipes,
         };
         progress.adopt_gtids();
         Ok(progress)
@@ -279,6 +292,47 @@ impl<'a> Progress<'a> {
         if let Some(store) = &self.store {
             store.note_copy(table);
         }
+    }
+
+    /// Reads the states of the tables from a checkpoint of any worker version.
+    pub(super) fn load_tables(
+        &mut self,
+        reports: (&'a Context, &'a Verdicts),
+        policy: Policy,
+    ) -> Roster<'a> {
+        let (state, recipes) = (&mut self.state, self.recipes.take());
+        let mut stored = state.copies.clone();
+        // Older versions finished a copy in any snapshot mode.
+        for copy in stored.pending.values_mut() {
+            copy.is_requested |= recipes.is_none();
+        }
+        for (table, due) in std::mem::take(&mut state.repairs) {
+            stored.repairs.insert(table, Repair::At(due));
+        }
+        for table in stored.stale.keys().filter(|_| recipes.is_none()) {
+            stored
+                .repairs
+                .entry(table.clone())
+                .or_insert(Repair::OnRequest);
+        }
+        for table in std::mem::take(&mut state.unlogged) {
+            stored.block(&table, UNLOGGED);
+        }
+        let mut roster = Roster::new(reports, policy, recipes);
+        roster.load(stored, state.copied.clone());
+        for table in &state.hidden {
+            roster.apply(table, Event::Concealed);
+        }
+        roster
+    }
+
+    /// Makes the states of the tables a part of the next checkpoint.
+    pub(super) fn note_tables(&mut self, roster: &Roster<'_>) -> Result<()> {
+        self.state.copies = roster.stored();
+        self.state.copied = roster.names(TableState::is_copied);
+        self.state.hidden = roster.names(|state| *state == TableState::Hidden);
+        let store = self.store.as_mut();
+        store.map_or(Ok(()), |store| store.set_recipes(&roster.recipes))
     }
 
     pub(super) async fn save(&mut self, publisher: &mut Publisher) -> Result<()> {

@@ -9,7 +9,7 @@ use super::binlog::gtid::Gtids;
 use super::log::{Landmark, Start};
 use super::server::Position;
 use super::transaction::Extent;
-use crate::source::copy::Copies;
+use crate::source::roster::Stored;
 
 /// Older worker versions wrote only `server`, `position` and `copied`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -20,15 +20,15 @@ pub(super) struct State {
     /// The tables whose first copy is complete.
     pub(super) copied: BTreeSet<String>,
     #[serde(default)]
-    pub(super) copies: Copies,
-    /// When stale tables are copied again.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) copies: Stored,
+    /// How older worker versions noted when stale tables are copied again.
+    #[serde(default, skip_serializing)]
     pub(super) repairs: BTreeMap<String, DateTime<Utc>>,
     /// Names that an excluded table was renamed to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) hidden: BTreeSet<String>,
-    /// The tables whose changes the server does not log. They need a copy once logging resumes.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    /// How they noted the tables whose changes the server does not log.
+    #[serde(default, skip_serializing)]
     pub(super) unlogged: BTreeSet<String>,
     /// An event that identifies the log file of `position`.
     pub(super) landmark: Option<Landmark>,
@@ -68,7 +68,6 @@ impl State {
     pub(super) fn is_worth_saving(&self, saved: &Self) -> bool {
         (self.position.file != saved.position.file && self.landmark.is_some())
             || self.gtids.is_some() != saved.gtids.is_some()
-            || self.repairs != saved.repairs
             || self.seeks_until != saved.seeks_until
             || (&self.copied, &self.copies, &self.hidden)
                 != (&saved.copied, &saved.copies, &saved.hidden)

@@ -183,6 +183,7 @@ impl<'a> Stream<'a> {
             }
         }
         self.output.progress.add(gtid);
+        self.output.progress.saved.unfinished.clear();
         Ok(())
     }
 
@@ -218,7 +219,7 @@ impl<'a> Stream<'a> {
             }
             _ => tables
                 .iter()
-                .for_each(|table| self.output.invalidate(table, CAUSE)),
+                .for_each(|table| self.output.roster.invalidate(table, CAUSE)),
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::server::{self, Server};
 use super::visibility;
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::copy::{ChunkRows, rest_after};
-use crate::source::selection::Visibility;
+use crate::source::roster::Problems;
 use crate::source::table::Row;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,25 +51,31 @@ impl Mysql {
 
 #[async_trait]
 impl Database for Mysql {
-    async fn tables(&self) -> Result<Vec<Table>> {
+    async fn tables(&self) -> Result<(Vec<Table>, Problems)> {
         let mut connection = connect(&self.config).await?;
         let server = Server::inspect(&mut connection).await?;
         let catalog = Catalog::load(&mut connection, &server, &self.filter).await?;
         connection.disconnect().await?;
         let table = |captured: Captured| {
-            let (rule, mut columns) = (&captured.rule, captured.names());
-            columns.retain(|column| rule.visibility(column) == Visibility::Visible);
+            let rule = &captured.rule;
+            let (columns, masks) = rule.published(&captured.names());
             Table {
                 name: rule.name(),
                 topic: self.filter.topic(rule),
                 columns,
+                masks,
                 logs_old_rows: true,
                 sql_name: sql_name(&captured.name()),
                 row_filter: None,
                 key: captured.key,
             }
         };
-        Ok(catalog.tables.into_values().map(table).collect())
+        let problems = catalog.problems(&self.filter);
+        let usable = catalog
+            .tables
+            .into_values()
+            .filter(|it| it.problem.is_none());
+        Ok((usable.map(table).collect(), problems))
     }
 
     async fn log_end(&self) -> Result<Goal> {
@@ -98,7 +104,7 @@ impl Database for Mysql {
 
     async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {
         let (mut reader, _, captured) = self.open_reader(table).await?;
-        let layout = captured.table(table.topic.clone(), false)?;
+        let layout = captured.table(table.topic.clone(), false);
         let Some(index) = captured.index.as_ref().filter(|_| layout.has_visible_key()) else {
             reader.disconnect().await?;
             return self.scan(table, visit).await;
@@ -138,7 +144,7 @@ async fn read(
     visit: &mut Visitor<'_>,
 ) -> Result<()> {
     let indexes = indexes(captured, table)?;
-    let select = Select::new(captured, &captured.table(table.topic.clone(), false)?);
+    let select = Select::new(captured, &captured.table(table.topic.clone(), false));
     let mut rows = reader
         .exec_iter(select.all(), ())
         .await

@@ -41,8 +41,8 @@ pub(crate) struct Baseline {
     toasts: BTreeMap<u32, u32>,
     #[serde(default)]
     placement: Option<u32>,
-    /// Changes may be missing for as long as the table has a problem, so it needs a copy afterwards.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// How older worker versions noted a problem that lasts.
+    #[serde(default, skip_serializing)]
     pub(crate) has_problem: bool,
     /// Columns and partitions seen only in the stream so far, with the position where each first
     /// appeared.
@@ -150,7 +150,6 @@ impl Baseline {
     pub(crate) fn advance(&mut self, table: &Captured, survey: &Survey) -> Option<String> {
         let old = std::mem::replace(self, Self::of(table, survey));
         let cause = old.compare(self, table, survey.between.0);
-        self.has_problem = old.has_problem;
         if cause.is_none() {
             for name in old.columns.into_keys() {
                 self.columns.entry(name).or_insert(GONE);

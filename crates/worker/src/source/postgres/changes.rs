@@ -11,10 +11,10 @@ use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
 use super::types;
-use crate::error::permanent;
+use crate::error::table_error;
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::selection::{Selection, Visibility};
+use crate::source::selection::Visibility;
 use crate::source::table::{Cell, Change, Table};
 
 pub(crate) const OUT_OF_ORDER: &str =
@@ -40,8 +40,8 @@ struct Partitioned {
     is_ignored: bool,
 }
 
-pub(crate) struct Changes<'a> {
-    selection: &'a Selection,
+#[derive(Default)]
+pub(crate) struct Changes {
     session: Lazy,
     /// The last announcement of each table.
     announced: HashMap<u32, Relation>,
@@ -51,18 +51,7 @@ pub(crate) struct Changes<'a> {
     streamed: HashMap<u32, Option<Streamed>>,
 }
 
-impl<'a> Changes<'a> {
-    pub(crate) fn new(selection: &'a Selection) -> Self {
-        Self {
-            selection,
-            session: Lazy::default(),
-            announced: HashMap::new(),
-            last_announced: None,
-            partitioned: HashMap::new(),
-            streamed: HashMap::new(),
-        }
-    }
-
+impl Changes {
     pub(crate) fn announce(&mut self, relation: Relation, tables: &mut Tables<'_>) {
         self.last_announced = Some(relation.oid);
         self.streamed.remove(&relation.oid);
@@ -151,7 +140,7 @@ impl<'a> Changes<'a> {
         if let Some((name, _)) =
             partition.and_then(|part| baselines.find(|(_, it)| it.oid != oid && it.has_part(part)))
         {
-            tables.invalidate(
+            tables.roster.invalidate(
                 &name.clone(),
                 "it was written to as a partition of another table",
             );
@@ -184,9 +173,11 @@ impl<'a> Changes<'a> {
         let mut baselines = tables.baselines.iter();
         let renamed = baselines.find(|(other, it)| it.oid == relation.oid && **other != name);
         if let Some(other) = renamed.map(|(other, _)| other.clone()) {
-            tables.invalidate(&other, &format!("it was written to under the name {name}"));
+            tables
+                .roster
+                .invalidate(&other, &format!("it was written to under the name {name}"));
         }
-        let rule = self.selection.rule(&relation.schema, &relation.name);
+        let rule = tables.selection.rule(&relation.schema, &relation.name);
         let inherited = || {
             let table = tables.captured.get(&name)?;
             (table.description.oid == relation.oid).then(|| table.rule.clone())
@@ -195,12 +186,15 @@ impl<'a> Changes<'a> {
         let Some(rule) = rule.or_else(inherited) else {
             return Ok(None);
         };
+        tables.conceal(relation.oid, &rule);
         if tables
             .baselines
             .get(&name)
             .is_some_and(|it| it.oid != relation.oid)
         {
-            tables.invalidate(&name, "another table has taken its name");
+            tables
+                .roster
+                .invalidate(&name, "another table has taken its name");
         }
         // A survey would also miss a key that was changed and changed back.
         if tables
@@ -208,7 +202,7 @@ impl<'a> Changes<'a> {
             .get(&name)
             .is_some_and(|it| it.has_other_key(&relation.key))
         {
-            tables.invalidate(&name, "its key was changed");
+            tables.roster.invalidate(&name, "its key was changed");
         }
         let known = tables.captured.get(&name).map(|it| &it.description);
         let known = known.filter(|it| it.oid == relation.oid);
@@ -219,8 +213,8 @@ impl<'a> Changes<'a> {
             (key, _) => key.to_vec(),
         };
         let checked = known.map_or(&[][..], |known| &known.columns);
-        let topic = self.selection.topic(&config.database, &rule);
-        let mut table = Table::new(&rule, topic, &relation.columns, &key, checked)?;
+        let topic = tables.selection.topic(&config.database, &rule);
+        let mut table = Table::new(&rule, topic, &relation.columns, &key, checked);
         if config.include_types {
             let connection = self.session.get(config).await?;
             table = table.with_types(types::resolve(connection, &relation.types).await?);
@@ -260,11 +254,14 @@ impl<'a> Changes<'a> {
             return Ok(());
         };
         if (0..relation.columns.len()).all(|index| table.needs(index)) {
-            return Err(permanent!(
+            let error = table_error!(
                 "a change of {name} is too large, and the limit is 32 MiB: add its large column to exclude_columns"
-            ));
+            );
+            return tables.roster.skip(name, error);
         }
-        tables.invalidate(name, "a change was larger than 32 MiB");
+        tables
+            .roster
+            .invalidate(name, "a change was larger than 32 MiB");
         Ok(())
     }
 
@@ -290,11 +287,14 @@ impl<'a> Changes<'a> {
                 )
             });
         let has_moved = table.complete(&mut change);
+        let is_hidden = tables.roster.is_hidden(name);
         // A keyless table's pending first copy will include this row, and has no `truncate`.
         let mut is_in_copy = !table.has_visible_key()
-            && tables.untouched.contains(name)
-            && tables.copies().pending.contains_key(name);
-        if let Some(baseline) = tables.baselines.get_mut(name) {
+            && tables
+                .roster
+                .copy_mut(name)
+                .is_some_and(|copy| copy.is_clean);
+        if let Some(baseline) = tables.baselines.get_mut(name).filter(|_| !is_hidden) {
             if is_partitioned && matches!(change, Change::Truncate) {
                 baseline.note_truncate(transaction.xid);
             }
@@ -314,7 +314,7 @@ impl<'a> Changes<'a> {
                 .as_ref()
                 .is_some_and(|copy| copy.sees(transaction.xid));
         }
-        if is_in_copy {
+        if is_in_copy || is_hidden {
             // Another run may publish this change, so skip its numbers to keep later ones the same.
             transaction.origin.sequence += 1 + u64::from(has_moved);
             return Ok(());
@@ -356,16 +356,16 @@ impl<'a> Changes<'a> {
         };
         tables.progress.show(Lsn(transaction.commit.0 + 1));
         let origin = &mut transaction.origin;
-        let state = &tables.progress.current.state;
-        origin.awaits_copy = table.marks_copies()
-            && !state.copied.contains(&oid)
-            && state.copies.pending.contains_key(name);
-        table.publish(change, origin, publisher).await?;
+        origin.awaits_copy = table.marks_copies() && tables.roster.awaits_copy(name);
+        tables.progress.current.note_change(name);
+        let published = table.publish(change, origin, publisher).await;
+        published.or_else(|error| tables.roster.skip(name, error))?;
         match successor {
             Some(Some(row)) => {
-                table
+                let published = table
                     .publish(Change::Insert(cells(&row)?), origin, publisher)
-                    .await?;
+                    .await;
+                published.or_else(|error| tables.roster.skip(name, error))?;
             }
             // Repeated changes must get the same numbers, whatever the table holds by then.
             Some(None) => origin.sequence += 1,

@@ -16,11 +16,12 @@ use super::reading::{self, MISSING, is_current};
 use super::snapshot::Snapshot;
 use super::types;
 use crate::connector;
-use crate::error::permanent;
-use crate::source::copy::{CHUNK_BYTES, ChunkRows, Cursor};
+use crate::error::table_error;
+use crate::source::copy::{CHUNK_BYTES, ChunkRows};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
 use crate::source::table::{Change, Table};
+use crate::source::table_state::Cursor;
 
 pub(crate) const UNLOCK: &str = "another session to unlock the table";
 const PAUSE: Duration = Duration::from_millis(300);
@@ -218,7 +219,7 @@ impl Chunk {
 async fn layout(connection: &mut Connection, config: &Config, table: &Captured) -> Result<Table> {
     let description = &table.description;
     let (columns, topic) = (&description.columns, table.topic.clone());
-    let layout = Table::new(&table.rule, topic, columns, &description.key, columns)?;
+    let layout = Table::new(&table.rule, topic, columns, &description.key, columns);
     if !config.include_types {
         return Ok(layout);
     }
@@ -302,7 +303,7 @@ fn key_of(row: &DataRowBody, table: &Captured) -> Result<Vec<String>> {
         let cell = index.and_then(|index| row.get(index));
         let text = cell.context("a row lacks its key: report this bug")?.text();
         text.map(str::to_owned).ok_or_else(|| {
-            permanent!("the key column {name} has a value that is not UTF-8: correct the row")
+            table_error!("the key column {name} has a value that is not UTF-8: correct the row")
         })
     };
     description.key.iter().map(value).collect()

@@ -11,7 +11,7 @@ use crate::tls::Tls;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     pub(crate) host: String,
-    pub(crate) port: Option<u16>,
+    port: Option<u16>,
     pub(crate) database: String,
     pub(crate) user: String,
     #[serde(default)]
@@ -32,6 +32,10 @@ pub(crate) struct Config {
     pub(crate) schemas: Vec<String>,
     #[serde(default)]
     pub(crate) tables: Vec<Value>,
+    #[serde(default)]
+    pub(crate) exclude_tables: Vec<Value>,
+    #[serde(default)]
+    pub(crate) skip_failing_tables: bool,
     pub(crate) topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,
@@ -44,6 +48,10 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    pub(crate) fn port(&self) -> u16 {
+        self.port.unwrap_or(5432)
+    }
+
     /// The most WAL that the slot retains for changes that the broker already has.
     pub(crate) fn replay_bytes(&self) -> u64 {
         if self.replay_window_secs == 0 {

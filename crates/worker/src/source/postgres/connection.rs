@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Mutex;
 
-use crate::error::permanent;
+use crate::error::table_error;
 use crate::net::Stream;
 use crate::source::table::{Cell, Row};
 
@@ -197,7 +197,7 @@ impl Connection {
     pub(crate) async fn receive(&mut self) -> Result<Message> {
         match self.next_frame().await? {
             Frame::Message(message) => Ok(message),
-            Frame::Head(_) => Err(permanent!(
+            Frame::Head(_) => Err(table_error!(
                 "PostgreSQL sent a row that is too large, and the limit is 32 MiB: add its large column to exclude_columns"
             )),
             Frame::CopyBoth => {

@@ -28,10 +28,12 @@ use super::pgoutput::Lsn;
 use super::piece::Interrupted;
 use super::snapshot::{self, Snapshot};
 use super::tables::Tables;
+use crate::error::OfTable;
 use crate::source::copy::{ChunkRows, pause_before_repeat};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
 use crate::source::table::Table;
+use crate::source::table_state::Event;
 
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -154,7 +156,7 @@ impl Copier {
     }
 
     fn drop_void_work(&mut self, tables: &mut Tables<'_>) {
-        let restarted = std::mem::take(&mut tables.restarted);
+        let restarted = std::mem::take(&mut tables.roster.restarted);
         let is_valid =
             |name: &String| !restarted.contains(name) && tables.captured.contains_key(name);
         self.job.take_if(|job| !is_valid(&job.name));
@@ -201,15 +203,21 @@ impl Copier {
         tables.progress.show(chunk.snapshot.flushed.max(pushed));
         let generation = tables.progress.current.generation;
         self.pass.move_to(generation.position(&position));
-        let mut pending = tables
-            .copies()
-            .pending
-            .get(&name)
-            .cloned()
-            .unwrap_or_default();
+        let current = |tables: &Tables<'_>| {
+            tables
+                .roster
+                .state(&name)
+                .copy()
+                .cloned()
+                .unwrap_or_default()
+        };
+        let mut pending = current(tables);
         if pending.cursor.is_none() || !chunk.table.has_visible_key() {
-            pending.rows = 0;
-            self.pass.replaces = !tables.untouched.remove(&name);
+            if let Some(copy) = tables.roster.copy_mut(&name) {
+                self.pass.replaces = !std::mem::take(&mut copy.is_clean);
+            }
+            tables.roster.apply(&name, Event::CopyBegan);
+            pending = current(tables);
             // After a kill, the next run must know that consumers have an empty table.
             let saved = tables.progress.store.saved();
             let saved = saved.and_then(|state| state.copies.pending.get(&name));
@@ -234,13 +242,18 @@ impl Copier {
         match result.with_context(|| format!("cannot copy {name}")) {
             Ok(true) => {}
             Ok(false) => return Ok(()),
-            Err(error) => return self.fail(error, tables, true),
+            Err(error) => {
+                tables.progress.current.state.position = Some(pushed);
+                return self.fail(error, tables, true);
+            }
         }
         self.failures.remove(&name);
         tables.progress.current.state.position = Some(pushed);
         pending.cursor = chunk.cursor;
         if pending.cursor.is_some() {
-            tables.copies().pending.insert(name, pending);
+            if let Some(copy) = tables.roster.copy_mut(&name) {
+                *copy = pending;
+            }
         } else {
             tracing::info!("copied {} rows of {name}", pending.rows);
             if !tables.captured[&name].has_visible_key()
@@ -248,7 +261,7 @@ impl Copier {
             {
                 baseline.copy = Some(chunk.snapshot);
             }
-            tables.finish_copy(&name);
+            tables.roster.apply(&name, Event::CopyEnded(None));
             self.job = None;
             // The status may report all copies as finished only when the broker has their records.
             if tables.pending().next().is_none() {
@@ -263,9 +276,21 @@ impl Copier {
     fn fail(
         &mut self,
         error: anyhow::Error,
-        tables: &Tables<'_>,
+        tables: &mut Tables<'_>,
         repeats_rows: bool,
     ) -> Result<()> {
+        if let Some(OfTable(cause)) = error.downcast_ref()
+            && let Some(job) = self.job.take()
+        {
+            // The query may not have ended.
+            self.session = Lazy::default();
+            self.failures.remove(&job.name);
+            tables
+                .roster
+                .apply(&job.name, Event::CopyFailed(cause.clone()));
+            self.report(tables);
+            return Ok(());
+        }
         let is_interrupted = error.is::<Interrupted>();
         let Some(job) = self
             .job
@@ -293,7 +318,7 @@ impl Copier {
     pub(crate) fn report(&self, tables: &Tables<'_>) {
         let name = self.job.as_ref().map(|job| &job.name);
         let copy = name.or_else(|| tables.pending().next()).and_then(|name| {
-            let mut copy = tables.progress.current.state.copies.progress(name)?;
+            let mut copy = tables.roster.progress(name)?;
             copy.estimated_rows = tables.captured.get(name)?.description.estimated_rows;
             copy.waiting_for = match &self.job {
                 Some(job) => job.waiting_for.clone(),
@@ -303,13 +328,13 @@ impl Copier {
             Some(copy)
         });
         let mut report = tables.context.status.lock();
-        (report.copy, report.stale_tables) = (copy, tables.stale());
+        (report.copy, report.stale_tables) = (copy, tables.roster.stale_tables());
     }
 }
 
 impl Job {
     async fn read(&mut self, session: &mut Lazy, tables: &Tables<'_>) -> Result<()> {
-        let pending = tables.progress.current.state.copies.pending.get(&self.name);
+        let pending = tables.roster.state(&self.name).copy();
         // A streamed transaction is visible within a round trip to the standby. The stream pauses
         // for that long, or on a busy table there would always be another one to wait for.
         let mut pauses = [1, 4, 15, 80].into_iter().map(Duration::from_millis);

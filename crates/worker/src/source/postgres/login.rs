@@ -13,8 +13,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::config::Config;
 use super::connection::{Connection, Purpose, code};
 use crate::net::{self, Stream};
+use crate::source::address;
 use crate::tls::Mode;
 
+pub(crate) const POOLER: &str = "connect directly, because replication does not pass a pooler";
 const SESSION: [(&str, &str); 12] = [
     ("application_name", "rivven-worker"),
     // Values have one format, whatever the server's defaults are.
@@ -39,12 +41,20 @@ impl Connection {
         let timeout = Duration::from_secs(config.connect_timeout_secs);
         let result = tokio::time::timeout(timeout, log_in(config, purpose)).await;
         result.context("timed out").flatten().map_err(|error| {
-            // PgBouncer refuses the startup settings with this error code.
-            let advice = if code(&error) == "08P01" {
-                "connect directly, because replication does not pass a pooler"
-            } else {
-                "check host, port, database, user and password"
+            let login = [
+                ("password", &*config.password),
+                ("user", &config.user),
+                ("database", &config.database),
+            ];
+            let advice = match code(&error) {
+                // PgBouncer refuses the startup settings with this error code.
+                "08P01" => Some(POOLER.to_owned()),
+                "" => None,
+                _ => address::line_break(&login),
             };
+            let advice = advice
+                .as_deref()
+                .unwrap_or("check host, port, database, user and password");
             error.context(format!("cannot connect to PostgreSQL; {advice}"))
         })
     }
@@ -107,7 +117,7 @@ async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
 }
 
 async fn connect(config: &Config) -> Result<Stream> {
-    let mut stream = net::connect((config.host.as_str(), config.port.unwrap_or(5432))).await?;
+    let mut stream = net::connect((config.host.as_str(), config.port())).await?;
     let mode = config.tls.mode_or(Mode::Prefer);
     if mode != Mode::Disable {
         let mut request = BytesMut::new();

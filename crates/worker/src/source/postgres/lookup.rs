@@ -34,7 +34,7 @@ impl Lookup<'_, '_> {
     /// The row that has the key of `row` now. If it cannot be read, the table needs a new copy.
     pub(crate) async fn row(&mut self, row: &Row<'_>) -> Result<Option<DataRowBody>> {
         // A pending copy makes the lookup unnecessary, and it would probably fail for each row.
-        let is_void = self.tables.restarted.contains(self.name);
+        let is_void = self.tables.roster.restarted.contains(self.name);
         let Some(sql) = self.query(row).filter(|_| !is_void) else {
             return Ok(None);
         };
@@ -47,7 +47,9 @@ impl Lookup<'_, '_> {
                     Ok(None) => return Ok(None),
                     Ok(found) => return connection.next_row().await.map(|_| found),
                     Err(error) if code(&error).is_empty() => {
-                        return Err(error.context(format!("cannot read a row of {}", self.name)));
+                        let error = error.context(format!("cannot read a row of {}", self.name));
+                        *self.session = Lazy::default();
+                        return self.tables.roster.skip(self.name, error).map(|()| None);
                     }
                     Err(error) => {
                         cause = error.to_string();
@@ -60,7 +62,7 @@ impl Lookup<'_, '_> {
             tokio::time::sleep(PAUSE).await;
         }
         let cause = format!("a changed row could not be read ({cause})");
-        self.tables.invalidate(self.name, &cause);
+        self.tables.roster.invalidate(self.name, &cause);
         Ok(None)
     }
 

@@ -54,8 +54,8 @@ pub(crate) struct Postgres {
     target: Target,
     config: Config,
     selection: Selection,
-    /// `always` copies once for each start of the worker, not after each error.
-    copy_again: AtomicBool,
+    /// Some copies begin once for each start of the worker, not after each error.
+    is_first_attempt: AtomicBool,
     shared: Shared,
 }
 
@@ -66,20 +66,17 @@ impl Postgres {
             (1..=63).contains(&config.slot_name.len()) && config.slot_name.chars().all(is_allowed),
             "slot_name is invalid: use up to 63 lower-case letters, digits and underscores"
         );
-        let rules = parse_rules(
-            &config.tables,
-            Some(config.schemas.first().map_or("public", String::as_str)),
-        )?;
+        let schema = config.schemas.first().map_or("public", String::as_str);
         let selection = Selection::new(
-            rules,
+            parse_rules(&config.tables, Some(schema))?,
+            parse_rules(&config.exclude_tables, Some(schema))?,
             config.topic_routing.as_ref().unwrap_or(&target.topic),
         )?;
-        let copy_again = (config.snapshot.mode == SnapshotMode::Always).into();
         Ok(Self {
             target,
             config,
             selection,
-            copy_again,
+            is_first_attempt: true.into(),
             shared: Shared::default(),
         })
     }
@@ -117,11 +114,13 @@ impl Postgres {
             None => Known::new(),
         };
         // The publication comes first, because a slot cannot decode changes that are older than it.
+        let settings = (&*context.status, config);
         let (survey, added) =
-            catalog::prepare(&mut connection, config, &self.selection, &known).await?;
+            catalog::prepare(&mut connection, settings, &self.selection, &known).await?;
+        publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
             (store, &self.shared),
-            (context, config),
+            (context, config, &self.selection),
             &survey.tables,
             &mut connection,
             publisher,
@@ -130,23 +129,29 @@ impl Postgres {
         connection.close().await?;
 
         let baselines = progress.store.attachment(&progress.current).await?;
-        let has_started_over = baselines.is_none() && progress.current.state.copied.is_empty();
+        let recipes = progress.store.recipes(&progress.current).await?;
+        let copied = &mut progress.current.state.copied;
+        let has_started_over = baselines.is_none() && copied.is_empty();
         // Newly published tables have missed changes, which a checkpoint without baselines cannot show.
-        progress
-            .current
-            .state
-            .copied
-            .retain(|oid| !added.contains(oid));
-        let mut tables = Tables::new(context, config, progress, baselines.unwrap_or_default());
-        tables.begin(survey, self.copy_again.load(Ordering::Relaxed));
+        copied.retain(|oid| !added.contains(oid));
+        let stored = (baselines.unwrap_or_default(), recipes);
+        let mut tables = Tables::new(
+            (context, config, &self.selection),
+            progress,
+            stored,
+            &survey,
+        );
+        tables.begin(survey, self.is_first_attempt.load(Ordering::Relaxed))?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
             for name in known.keys() {
-                tables.invalidate(name, "the source has started over without a copy");
+                tables
+                    .roster
+                    .invalidate(name, "the source has started over without a copy");
             }
         }
         tables.take_requests().await?;
         tables.save(publisher).await?;
-        self.copy_again.store(false, Ordering::Relaxed);
+        self.is_first_attempt.store(false, Ordering::Relaxed);
         Ok(tables)
     }
 }
@@ -173,9 +178,7 @@ impl Connector for Postgres {
                 .await
                 .transpose()?
             {
-                Some(tables) => {
-                    Box::pin(stream::run(tables, &self.selection, &mut publisher)).await
-                }
+                Some(tables) => Box::pin(stream::run(tables, &mut publisher)).await,
                 None => Ok(()),
             }
         };

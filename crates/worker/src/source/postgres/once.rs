@@ -10,6 +10,7 @@ use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::login::Lazy;
 use super::pgoutput::Lsn;
+use super::server;
 use super::snapshot::Snapshot;
 use crate::connector::Context;
 use crate::source::copy::ChunkRows;
@@ -28,7 +29,8 @@ pub(crate) async fn copy(
     publisher: &mut Publisher,
 ) -> Result<()> {
     let mut holder = Connection::open(config, Purpose::Queries).await?;
-    let tables = catalog::captured(&mut holder, config, selection).await?;
+    let tables = catalog::captured(&mut holder, (&context.status, config), selection).await?;
+    publisher.database = server::database_id(&mut holder, config).await?;
     let export = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()";
     let shared = holder.execute(export).await?.concat();
     let end = Snapshot::take(&mut holder).await?.flushed;

@@ -17,9 +17,10 @@ use super::slot::{self, Slot};
 use super::window::{Signature, Window, is_from_window};
 use crate::connector::Context;
 use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Memory, Source, Start, Traces};
-use crate::source::copy::Copies;
 use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
+use crate::source::roster::Stored;
+use crate::source::selection::Selection;
 use crate::source::tail::Tail;
 
 /// Older worker versions wrote neither `position` nor `server`.
@@ -29,10 +30,13 @@ pub(crate) struct State {
     /// The OIDs of the tables that were copied at least once.
     pub(crate) copied: BTreeSet<u32>,
     #[serde(default)]
-    pub(crate) copies: Copies,
-    /// The pending copies that the user has requested, which also run in the snapshot mode `never`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) copies: Stored,
+    /// How older worker versions noted the copies that the user had requested.
+    #[serde(default, skip_serializing)]
     pub(crate) requested: BTreeSet<String>,
+    /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) excluded: BTreeSet<(u32, String)>,
     /// The end of the last transaction or copy that had records. Other transactions do not move
     /// it, so that an idle source writes no checkpoints.
     pub(crate) position: Option<Lsn>,
@@ -80,7 +84,7 @@ impl<'a> Progress<'a> {
     /// Loads a checkpoint, and makes sure that the slot exists.
     pub(crate) async fn load(
         (mut store, shared): (Checkpoints<'a, State>, &'a Shared),
-        (context, config): (&Context, &Config),
+        (context, config, selection): (&Context, &Config, &Selection),
         tables: &[Captured],
         connection: &mut Connection,
         publisher: &mut Publisher,
@@ -100,8 +104,11 @@ impl<'a> Progress<'a> {
         };
         let source = Source {
             mode: config.snapshot.mode,
-            topics: tables.iter().map(|table| table.topic.clone()).collect(),
-            tables: tables.iter().map(|table| table.rule.name()).collect(),
+            tables: tables
+                .iter()
+                .map(|it| (it.rule.name(), it.topic.clone()))
+                .collect(),
+            selection: selection.fingerprint(&config.schemas),
             traces,
         };
         let confirmed = confirmed(slot);

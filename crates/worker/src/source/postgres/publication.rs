@@ -1,6 +1,8 @@
 //! The publication, and the tables that the source adds to it.
 
-use anyhow::{Context, Result, bail, ensure};
+use std::fmt::Display;
+
+use anyhow::{Result, anyhow, bail, ensure};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
 
@@ -95,12 +97,26 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Adds all of the tables or none. With `is_whole_schemas`, a new publication gets [`FOLLOWS_SCHEMAS`].
+/// The problem of a table that the settings ask for, but that the source must not add to the publication.
+pub(crate) fn left_out(config: &Config) -> String {
+    let name = escape_identifier(&config.publication_name);
+    let remedy = if config.schemas.is_empty() {
+        "set schemas".to_owned()
+    } else {
+        format!("run `COMMENT ON PUBLICATION {name} IS '{FOLLOWS_SCHEMAS}'`")
+    };
+    format!(
+        "the publication {name} lacks the table: add it to that or to exclude_tables, or {remedy} to let the source add all tables"
+    )
+}
+
+/// Adds all of the tables or none. With `is_first`, a new publication gets [`FOLLOWS_SCHEMAS`]. A later one
+/// does not, because it may replace one that the user has made.
 pub(crate) async fn add(
     connection: &mut Connection,
     config: &Config,
     tables: &[&Description],
-    is_whole_schemas: bool,
+    is_first: bool,
 ) -> Result<()> {
     let names: Vec<_> = tables.iter().map(|table| table.sql_name()).collect();
     let (publication, names) = (
@@ -112,18 +128,27 @@ pub(crate) async fn add(
     );
     let sql = match find(connection, config).await? {
         Some(_) => format!("ALTER PUBLICATION {publication} ADD TABLE {names}"),
-        None if is_whole_schemas => {
+        None if is_first => {
             format!("{create}; COMMENT ON PUBLICATION {publication} IS '{FOLLOWS_SCHEMAS}'")
         }
         None => create,
     };
-    let advice = format!("tables are not published; as their owner, run `{sql}`");
-    ensure!(config.auto_create_publication, advice);
+    // The reason comes first, because a status cuts a long statement.
+    let refusal = |reason: &dyn Display| {
+        anyhow!("the source cannot publish tables ({reason}); as their owner, run `{sql}`")
+    };
+    ensure!(
+        config.auto_create_publication,
+        refusal(&"auto_create_publication is false")
+    );
     let oids: Vec<_> = tables.iter().map(|table| table.oid.to_string()).collect();
     let result = async {
         // This lock does not hold up reads and writes. Autovacuum yields to it after a second.
         let begin = format!("BEGIN; SET LOCAL lock_timeout = '1500ms'; {sql}");
-        connection.execute(&begin).await.context(advice)?;
+        connection
+            .execute(&begin)
+            .await
+            .map_err(|error| refusal(&error))?;
         // Changes that arrive under the name of a partition or of its parent would match no rule.
         let condition = format!("c.oid IN ({})", oids.join(", "));
         for table in describe(connection, config, &condition).await? {

@@ -4,8 +4,12 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
-use super::connection::{Connection, Purpose};
+use super::connection::{Connection, Purpose, code};
+use super::login::POOLER;
 use super::pgoutput::Lsn;
+use crate::source::overlap;
+
+const SYNTAX_ERROR: &str = "42601";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -23,7 +27,13 @@ pub(crate) struct Server {
 
 /// Also returns the end of the WAL. Needs a connection for replication.
 pub(crate) async fn identify(connection: &mut Connection) -> Result<(Identity, Lsn)> {
-    let mut values = connection.execute("IDENTIFY_SYSTEM").await?.into_iter();
+    let mut values = match connection.execute("IDENTIFY_SYSTEM").await {
+        Err(error) if code(&error) == SYNTAX_ERROR => {
+            let advice = format!("the server has opened an ordinary session; {POOLER}");
+            return Err(error.context(advice));
+        }
+        values => values?.into_iter(),
+    };
     let mut parse = || {
         let identity = Identity {
             system: values.next()?,
@@ -32,6 +42,18 @@ pub(crate) async fn identify(connection: &mut Connection) -> Result<(Identity, L
         Some((identity, Lsn::parse(&values.next()?)?))
     };
     parse().context("the server does not identify itself: use PostgreSQL 13 or later")
+}
+
+/// `metadata.database`. Needs no connection for replication, which `initial_only` does not have.
+pub(crate) async fn database_id(connection: &mut Connection, config: &Config) -> Result<String> {
+    let sql = "SELECT system_identifier FROM pg_control_system()";
+    let system = match connection.execute(sql).await {
+        // A managed service may withhold the function.
+        Err(error) if !code(&error).is_empty() => String::new(),
+        system => system?.concat(),
+    };
+    let parts = [&*system, &config.host, &config.database];
+    Ok(overlap::database_id(parts, config.port()))
 }
 
 impl Server {

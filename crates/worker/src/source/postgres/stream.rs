@@ -20,7 +20,6 @@ use super::watch::Watcher;
 use crate::error::{Permanent, permanent};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::selection::Selection;
 use crate::source::table::Change;
 use crate::status::State;
 
@@ -34,7 +33,7 @@ struct Stream<'a> {
     publisher: &'a mut Publisher,
     tables: Tables<'a>,
     copier: Copier,
-    changes: Changes<'a>,
+    changes: Changes,
     transaction: Option<Transaction>,
     /// A survey of the catalog, which is applied once the stream has passed its position.
     survey: Option<Survey>,
@@ -44,24 +43,23 @@ struct Stream<'a> {
 }
 
 /// Starts where the checkpoint is, which can be far ahead of the slot, and runs until the worker stops.
-pub(crate) async fn run(
-    tables: Tables<'_>,
-    selection: &Selection,
-    publisher: &mut Publisher,
-) -> Result<()> {
+pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result<()> {
     let (context, config) = (tables.context, tables.config);
-    let copier = Copier::new(!tables.untouched.is_empty());
+    let clean = tables
+        .roster
+        .names(|state| state.copy().is_some_and(|copy| copy.is_clean));
+    let copier = Copier::new(!clean.is_empty());
     copier.report(&tables);
     let connection = open(&tables).await?;
     let feedback = Feedback::new(connection.writer.clone());
-    let watcher = Watcher::new(config, selection, tables::known(&tables.baselines));
+    let watcher = Watcher::new(config, tables.selection, tables::known(&tables.baselines));
     let (sender, surveys) = mpsc::channel(1);
     let mut stream = Stream {
         connection,
         publisher,
         tables,
         copier,
-        changes: Changes::new(selection),
+        changes: Changes::default(),
         transaction: None,
         survey: None,
         is_surveyed: false,
@@ -208,7 +206,9 @@ impl Stream<'_> {
         let (_, end) = server::identify(&mut connection).await?;
         connection.close().await?;
         for name in tables::known(&tables.baselines).keys() {
-            tables.invalidate(name, "the publication was dropped");
+            tables
+                .roster
+                .invalidate(name, "the publication was dropped");
         }
         tables.progress.pushed = end;
         tables.progress.current.state.position = Some(end);
@@ -247,6 +247,7 @@ impl Stream<'_> {
             }
             Message::Commit { end } => {
                 tables.progress.pushed = end;
+                tables.progress.current.unfinished.clear();
                 if self
                     .transaction
                     .take()

@@ -7,34 +7,30 @@ use anyhow::{Result, anyhow};
 use super::baseline::Baseline;
 use super::catalog::{Captured, Known, Survey};
 use super::config::Config;
-use super::progress::Progress;
+use super::progress::{Progress, State};
 use super::publication;
 use crate::connector::Context;
-use crate::source::copy::Copies;
 use crate::source::publisher::Publisher;
-use crate::source::selection::{Rule, SnapshotMode};
-use crate::source::verdicts;
-use crate::status::StaleTable;
+use crate::source::recipe::{Recipe, Recipes};
+use crate::source::roster::{Policy, RENUMBERED, Roster};
+use crate::source::selection::{Rule, Selection, SnapshotMode};
+use crate::source::table_state::{Event, TableState};
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
 
 pub(crate) struct Tables<'a> {
     pub(crate) context: &'a Context,
     pub(crate) config: &'a Config,
+    pub(crate) selection: &'a Selection,
     pub(crate) progress: Progress<'a>,
+    pub(crate) roster: Roster<'a>,
     /// The captured tables by `stream` name, as of the last survey of the catalog.
     pub(crate) captured: BTreeMap<String, Captured>,
     pub(crate) baselines: Baselines,
-    /// Tables with no published rows yet, whose copy therefore needs no `truncate`.
-    pub(crate) untouched: BTreeSet<String>,
-    /// Tables whose running copy must be discarded. The copier clears this set.
-    pub(crate) restarted: BTreeSet<String>,
     /// Names and topics of the tables whose rows have left a captured parent. The copier clears this list.
     pub(crate) former_heirs: Vec<(String, String)>,
     /// Tables with records after the checkpoint at the start. The stream clears this set when it has caught up.
     pub(crate) repeated: BTreeSet<String>,
-    /// Problems that a copy would not repair and that the user must fix, by table.
-    problems: BTreeMap<String, String>,
     warnings: BTreeSet<String>,
 }
 
@@ -45,53 +41,95 @@ pub(crate) fn known(baselines: &Baselines) -> Known {
 
 impl<'a> Tables<'a> {
     pub(crate) fn new(
-        context: &'a Context,
-        config: &'a Config,
-        progress: Progress<'a>,
-        baselines: Baselines,
+        (context, config, selection): (&'a Context, &'a Config, &'a Selection),
+        mut progress: Progress<'a>,
+        (baselines, recipes): (Baselines, Option<Recipes>),
+        survey: &Survey,
     ) -> Self {
+        let policy = Policy {
+            mode: config.snapshot.mode,
+            skips: config.skip_failing_tables,
+        };
+        let mut roster = Roster::new((context, &progress.shared.memory.verdicts), policy, recipes);
+        load(&mut roster, &mut progress.current.state, &baselines, survey);
         Self {
             context,
             config,
+            selection,
             repeated: progress.store.tail.positions.keys().cloned().collect(),
             progress,
+            roster,
             captured: BTreeMap::new(),
             baselines,
-            untouched: BTreeSet::new(),
-            restarted: BTreeSet::new(),
             former_heirs: Vec::new(),
-            problems: BTreeMap::new(),
             warnings: BTreeSet::new(),
         }
     }
 
     /// Loads the tables at startup. Baselines are compared only when the stream has caught up.
-    pub(crate) fn begin(&mut self, mut survey: Survey, copy_all: bool) {
+    pub(crate) fn begin(&mut self, mut survey: Survey, is_first_attempt: bool) -> Result<()> {
+        // This cannot wait for the next survey, because the stream passes over their changes from now on.
+        let (names, config, selection) = (survey.names(), self.config, self.selection);
+        self.roster.deselect(|name, rule| {
+            let is_selected = |rule: &Rule| {
+                selection.rule(&rule.schema, &rule.table).is_some()
+                    && config.includes_schema(&rule.schema)
+            };
+            names.contains(name) || rule.is_none_or(is_selected)
+        });
+        self.roster.require(std::mem::take(&mut survey.unfit))?;
+        if is_first_attempt {
+            self.roster.start();
+        }
+        self.note_exclusions(&survey);
         survey.tables.retain(|it| it.description.is_published);
         let is_new = std::mem::take(&mut self.progress.current.is_new);
         for table in &survey.tables {
             let name = table.rule.name();
             if !is_new {
                 self.notice_heir(table);
-            }
-            self.adopt(table, &survey);
-            let state = &mut self.progress.current.state;
-            if self.config.snapshot.mode == SnapshotMode::Never {
-                if !state.requested.contains(&name) && state.copies.pending.remove(&name).is_some()
-                {
-                    self.invalidate(&name, "its copy was not finished");
+                if is_first_attempt && config.snapshot.mode == SnapshotMode::Always {
+                    self.roster.invalidate(&name, "the snapshot mode is always");
                 }
-            } else if copy_all || state.copies.stale.remove(&name).is_some() {
-                state.copies.request(&name);
             }
-            if is_new {
-                self.untouched.insert(name);
+            self.capture(table, &survey);
+            if let Some(copy) = self.roster.copy_mut(&name) {
+                copy.is_clean = is_new;
             }
         }
         let tables = survey.tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
         for name in std::mem::take(&mut self.progress.current.state.misnamed) {
             self.invalidate_misnamed(&name);
+        }
+        for name in std::mem::take(&mut self.progress.store.renumbered) {
+            self.roster.invalidate(&name, RENUMBERED);
+        }
+        Ok(())
+    }
+
+    /// Remembers the excluded tables by OID, because one that is renamed to `…_backup` must stay excluded.
+    fn note_exclusions(&mut self, survey: &Survey) {
+        let excluded = &mut self.progress.current.state.excluded;
+        excluded.retain(|(oid, name)| {
+            self.selection
+                .excluded
+                .iter()
+                .any(|rule| rule.name() == *name)
+                && survey.tables.iter().any(|it| it.description.oid == *oid)
+        });
+        excluded.extend(survey.excluded.iter().cloned());
+    }
+
+    /// Hides a table that was excluded under another name, unless the user has listed it.
+    pub(crate) fn conceal(&mut self, oid: u32, rule: &Rule) {
+        let mut excluded = self.progress.current.state.excluded.iter();
+        let is_listed = !self.selection.rules.is_empty() && rule.ancestor.is_none();
+        let name = rule.name();
+        if !is_listed && excluded.any(|(known, _)| *known == oid) {
+            self.roster.apply(&name, Event::Concealed);
+        } else if self.roster.is_hidden(&name) {
+            self.roster.forget(&name);
         }
     }
 
@@ -110,7 +148,7 @@ impl<'a> Tables<'a> {
         }
         // Without a copy, the rows of a new inheriting table are missing in the topic.
         if self.config.snapshot.mode == SnapshotMode::Never && !self.baselines.contains_key(&name) {
-            self.invalidate(
+            self.roster.invalidate(
                 &name,
                 &format!("it has begun to inherit from {}", ancestor.name),
             );
@@ -126,29 +164,25 @@ impl<'a> Tables<'a> {
             .collect()
     }
 
-    /// Upgrades a checkpoint of an older worker version, which has only the OIDs of the copied tables.
-    fn adopt(&mut self, table: &Captured, survey: &Survey) {
-        let (name, state) = (table.rule.name(), &mut self.progress.current.state);
-        // A table that was renamed while the source was stopped has been copied only under its old name.
-        let is_same = |baseline: &Baseline| baseline.oid == table.description.oid;
-        if !self.baselines.contains_key(&name) && self.baselines.values().any(is_same) {
-            state.copied.remove(&table.description.oid);
-        }
+    fn capture(&mut self, table: &Captured, survey: &Survey) {
+        let name = table.rule.name();
+        self.conceal(table.description.oid, &table.rule);
         let baseline = self.baselines.entry(name.clone());
-        let oid = baseline.or_insert_with(|| Baseline::of(table, survey)).oid;
-        if !state.copied.contains(&oid) && self.config.snapshot.mode != SnapshotMode::Never {
-            state.copies.pending.entry(name).or_default();
-        }
+        baseline.or_insert_with(|| Baseline::of(table, survey));
+        let recipe = Recipe::new(&table.rule, table.topic.clone(), self.config.include_types);
+        self.roster
+            .capture(&name, recipe, &table.description.columns);
+        self.roster.apply(&name, Event::Found);
     }
 
     /// Applies a survey. The stream must have passed it, so that it has shown each `TRUNCATE`.
     pub(crate) fn apply(&mut self, mut survey: Survey) {
-        let tables = std::mem::take(&mut survey.tables);
         // A table that is about to be published keeps its baseline, and so does one with a problem.
-        let mut kept: BTreeSet<_> = tables.iter().map(|table| table.rule.name()).collect();
-        kept.extend(survey.problems.keys().cloned());
-        self.forget_all_but(&kept);
-        let mut problems = std::mem::take(&mut survey.problems);
+        self.forget_all_but(&survey.names());
+        self.note_exclusions(&survey);
+        let tables = std::mem::take(&mut survey.tables);
+        let mut problems = std::mem::take(&mut survey.left_out);
+        problems.append(&mut survey.problems);
         let usable = tables
             .iter()
             .filter(|it| !problems.contains_key(&it.rule.name()));
@@ -161,10 +195,10 @@ impl<'a> Tables<'a> {
             let name = table.rule.name();
             let baseline = self.baselines.get_mut(&name);
             if let Some(cause) = baseline.and_then(|it| it.advance(table, &survey)) {
-                self.invalidate(&name, &cause);
+                self.roster.invalidate(&name, &cause);
             }
             self.notice_heir(table);
-            self.adopt(table, &survey);
+            self.capture(table, &survey);
             if let Some(gap) = gap(table, &usable, &survey) {
                 problems.entry(name.clone()).or_insert(gap);
             }
@@ -176,32 +210,10 @@ impl<'a> Tables<'a> {
                 tracing::warn!("PostgreSQL refuses updates and deletes of {name}, because {harm}");
             }
         }
-        for (name, problem) in &problems {
-            if self.problems.get(name) != Some(problem) {
-                let error = anyhow!("records of {name} are missing, because {problem}");
-                self.context.status.error(&error);
-            }
-        }
-        self.problems = problems;
         let tables = tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
-        self.track_problems();
-    }
-
-    /// The end of a problem does not bring back the changes that were missed meanwhile.
-    fn track_problems(&mut self) {
-        let mut solved = Vec::new();
-        for (name, baseline) in &mut self.baselines {
-            if self.problems.contains_key(name) {
-                baseline.has_problem = true;
-            } else if self.captured.contains_key(name) && std::mem::take(&mut baseline.has_problem)
-            {
-                solved.push(name.clone());
-            }
-        }
-        for name in solved {
-            self.invalidate(&name, "it was not fully captured for some time");
-        }
+        self.roster
+            .block(&problems, |name| self.captured.contains_key(name));
     }
 
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
@@ -212,33 +224,30 @@ impl<'a> Tables<'a> {
             {
                 self.former_heirs.push((name.clone(), topic.clone()));
             }
-            // With an explicit `tables` list, the user has removed the table on purpose.
-            if !kept.contains(name) && self.config.tables.is_empty() {
+            // Otherwise the user has removed the table on purpose.
+            let is_deselected = self
+                .roster
+                .recipes
+                .get(name)
+                .is_some_and(|it| it.is_deselected);
+            if !kept.contains(name) && self.config.tables.is_empty() && !is_deselected {
                 self.context.status.error(&anyhow!(
                     "{name} is no longer captured, because it was dropped, renamed or taken out of the publication; its records stay as they are"
                 ));
             }
         }
-        self.baselines.retain(|name, _| kept.contains(name));
-        self.untouched.retain(|name| kept.contains(name));
-        let oids: BTreeSet<_> = self.baselines.values().map(|it| it.oid).collect();
-        let state = &mut self.progress.current.state;
-        state.copied.retain(|oid| oids.contains(oid));
-        state.requested.retain(|name| kept.contains(name));
-        state.copies.retain(|name| kept.contains(name));
-    }
-
-    /// Handles a table whose rows were added or removed without a change that the source could publish.
-    pub(crate) fn invalidate(&mut self, name: &str, cause: &str) {
-        let (context, mode) = (self.context, self.config.snapshot.mode);
-        self.progress.shared.memory.verdicts.note_doubt(name);
-        self.copies().invalidate(context, mode, name, cause);
-        self.restart(name);
+        let mut all = self.roster.names(|_| true);
+        all.extend(self.baselines.keys().cloned());
+        for name in all.difference(kept) {
+            self.roster.forget(name);
+            self.baselines.remove(name);
+        }
     }
 
     /// Handles a table whose changes have arrived under a wrong name, which is right from now on.
     pub(crate) fn invalidate_misnamed(&mut self, name: &str) {
-        self.invalidate(name, "it was written to under another name");
+        self.roster
+            .invalidate(name, "it was written to under another name");
         self.invalidate_repeated();
     }
 
@@ -257,32 +266,16 @@ impl<'a> Tables<'a> {
     /// name, the changes that this run repeats get other numbers, and readers would take them for new ones.
     fn invalidate_repeated(&mut self) {
         for name in std::mem::take(&mut self.repeated) {
-            self.invalidate(&name, "its changes were repeated while a table was renamed");
+            self.roster
+                .invalidate(&name, "its changes were repeated while a table was renamed");
         }
     }
 
-    fn restart(&mut self, name: &str) {
-        self.untouched.remove(name);
-        self.restarted.insert(name.to_owned());
-    }
-
-    /// Schedules the copies that the user or a comparison has requested.
+    /// Schedules the copies that the user or a comparison has requested, or that are due.
     pub(crate) async fn take_requests(&mut self) -> Result<()> {
-        let (memory, state) = (
-            &self.progress.shared.memory,
-            &mut self.progress.current.state,
-        );
-        // A table with a problem is copied when that ends.
-        let is_captured =
-            |name: &str| self.captured.contains_key(name) && !self.problems.contains_key(name);
-        for name in memory
-            .verdicts
-            .apply(self.context, &mut state.copies, is_captured)
-        {
-            self.invalidate(&name, verdicts::DIFFERS);
-        }
+        self.roster.tick(|name| self.captured.contains_key(name));
         for name in self.progress.store.take_lost_copies() {
-            if self.baselines.contains_key(&name) {
+            if self.baselines.contains_key(&name) && !self.roster.is_hidden(&name) {
                 self.request(&name);
             }
         }
@@ -301,49 +294,57 @@ impl<'a> Tables<'a> {
     }
 
     fn request(&mut self, name: &str) {
-        self.copies().request(name);
-        self.progress
-            .current
-            .state
-            .requested
-            .insert(name.to_owned());
+        let oid = self.captured.get(name).map(|it| it.description.oid);
+        let excluded = &mut self.progress.current.state.excluded;
+        excluded.retain(|(known, _)| Some(*known) != oid);
+        self.roster.apply(name, Event::Requested);
         self.progress.store.note_copy(name);
-        self.restart(name);
-    }
-
-    pub(crate) fn finish_copy(&mut self, name: &str) {
-        let state = &mut self.progress.current.state;
-        state.copies.finish(name);
-        state.requested.remove(name);
-        state
-            .copied
-            .extend(self.baselines.get(name).map(|it| it.oid));
-    }
-
-    pub(crate) fn copies(&mut self) -> &mut Copies {
-        &mut self.progress.current.state.copies
     }
 
     /// The tables that need a copy and can be read.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &String> {
-        let pending = self.progress.current.state.copies.pending.keys();
+        let pending = self.roster.copying().iter();
         pending.filter(|name| self.captured.contains_key(*name))
     }
 
-    pub(crate) fn stale(&self) -> Vec<StaleTable> {
-        let mut stale = self.progress.current.state.copies.stale_tables();
-        stale.retain(|entry| !self.problems.contains_key(&entry.table));
-        stale.extend(self.problems.iter().map(|(table, cause)| StaleTable {
-            table: table.clone(),
-            cause: cause.clone(),
-        }));
-        stale
-    }
-
     pub(crate) async fn save(&mut self, publisher: &mut Publisher) -> Result<()> {
-        self.progress.store.attach(&self.baselines)?;
+        let (store, state) = (&mut self.progress.store, &mut self.progress.current.state);
+        let copied = self.roster.names(TableState::is_copied);
+        let copied = copied.iter().filter_map(|name| self.baselines.get(name));
+        state.copied = copied.map(|baseline| baseline.oid).collect();
+        state.copies = self.roster.stored();
+        store.attach(&self.baselines)?;
+        store.set_recipes(&self.roster.recipes)?;
         self.progress.save(publisher).await
     }
+}
+
+/// Reads the states of the tables from a checkpoint of any worker version.
+fn load(roster: &mut Roster<'_>, state: &mut State, baselines: &Baselines, survey: &Survey) {
+    let mut stored = state.copies.clone();
+    for (name, copy) in &mut stored.pending {
+        copy.is_requested |= state.requested.remove(name);
+        // Older versions listed a table as stale until the end of the copy that repaired it.
+        if !stored.repairs.contains_key(name) {
+            copy.repairs = stored.stale.remove(name).or(copy.repairs.take());
+        }
+    }
+    for (name, _) in baselines.iter().filter(|(_, it)| it.has_problem) {
+        stored.block(name, "it is not fully captured");
+    }
+    // The oldest versions kept only OIDs. A table that was renamed has been copied only under its old name.
+    let mut oids = known(baselines);
+    let taken: BTreeSet<_> = oids.values().copied().collect();
+    for table in survey
+        .tables
+        .iter()
+        .filter(|it| !taken.contains(&it.description.oid))
+    {
+        oids.entry(table.rule.name())
+            .or_insert(table.description.oid);
+    }
+    oids.retain(|_, oid| state.copied.contains(oid));
+    roster.load(stored, oids.into_keys().collect());
 }
 
 /// Why the stream of a published table lacks rows or changes.

@@ -15,7 +15,7 @@ use super::pgoutput::Lsn;
 use super::{chunk, reading, snapshot};
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::copy::{ChunkRows, rest_after};
-use crate::source::selection::Visibility;
+use crate::source::roster::Problems;
 use crate::source::table::Cell;
 
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
@@ -26,10 +26,14 @@ const LOG_END: &str = "SELECT
 
 #[async_trait]
 impl Database for Postgres {
-    async fn tables(&self) -> Result<Vec<Table>> {
+    async fn tables(&self) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-        let captured =
-            catalog::captured_unless_locked(&mut connection, &self.config, &self.selection).await?;
+        let mut survey =
+            catalog::survey_unless_locked(&mut connection, &self.config, &self.selection).await?;
+        let problems = survey.all_problems(&self.config);
+        survey
+            .tables
+            .retain(|it| !problems.contains_key(&it.rule.name()));
         let sql = "SELECT oid FROM pg_class WHERE relreplident = 'f'";
         let full = connection.execute(sql).await?;
         connection.close().await?;
@@ -38,12 +42,12 @@ impl Database for Postgres {
                          topic,
                          description,
                      }: &Captured| {
-            let mut columns = description.columns.clone();
-            columns.retain(|column| rule.visibility(column) == Visibility::Visible);
+            let (columns, masks) = rule.published(&description.columns);
             Table {
                 name: rule.name(),
                 topic: topic.clone(),
                 columns,
+                masks,
                 key: description.key.clone(),
                 logs_old_rows: description.key.is_empty()
                     || full.contains(&description.oid.to_string()),
@@ -51,7 +55,7 @@ impl Database for Postgres {
                 row_filter: description.row_filter.clone(),
             }
         };
-        Ok(captured.iter().map(table).collect())
+        Ok((survey.tables.iter().map(table).collect(), problems))
     }
 
     async fn log_end(&self) -> Result<Goal> {

@@ -6,6 +6,7 @@ mod queue;
 mod recovery;
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -73,6 +74,8 @@ pub(crate) enum Route {
 
 pub(crate) struct Publisher {
     pub(crate) encoder: Encoder,
+    /// `metadata.database` in the records of a CDC source.
+    pub(crate) database: String,
     context: Context,
     config: TopicConfig,
     ordering: Order,
@@ -97,6 +100,7 @@ impl Publisher {
         let closed = CancellationToken::new();
         let mut publisher = Self {
             encoder: Encoder::default(),
+            database: String::new(),
             context: context.clone(),
             config: target.config,
             ordering: target.ordering,
@@ -131,6 +135,13 @@ impl Publisher {
     /// The marks of the published records. They may be saved only right after [`Self::check`].
     pub(crate) fn marks(&self) -> Option<&Marks> {
         self.marks.as_ref()
+    }
+
+    pub(crate) fn take_shared(&mut self) -> HashMap<Partition, Range<u64>> {
+        self.marks
+            .as_mut()
+            .map(Marks::take_shared)
+            .unwrap_or_default()
     }
 
     /// Flushes. Fails if the broker is unavailable, or has lost records.

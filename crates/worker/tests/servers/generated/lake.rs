@@ -2,6 +2,7 @@
 
 use super::database::Database;
 use super::replay;
+use super::settings::Rule;
 use super::table::Table;
 use crate::support::lake::Readers;
 
@@ -20,9 +21,9 @@ const COMPARABLE: [&str; 8] = [
 pub(crate) async fn differences(
     readers: &mut Readers,
     database: &Database,
-    table: &Table,
+    (table, rule): (&Table, &Rule),
 ) -> Vec<String> {
-    let stream = format!("{}.{}", database.schema(), table.name);
+    let stream = format!("{}/{}.{}", rule.topic, database.schema(), table.name);
     let is_comparable = |kind: &str| COMPARABLE.contains(&kind.split('(').next().unwrap());
     let mut columns = vec!["id", "big"];
     columns.extend(
@@ -32,7 +33,10 @@ pub(crate) async fn differences(
             .filter(|it| is_comparable(it.1.0))
             .map(|it| it.0),
     );
-    let (mut wanted, mut all) = (database.rows(table, &columns).await, Vec::new());
+    let (mut wanted, mut all) = (
+        rule.apply(&columns, database.rows(table, &columns).await),
+        Vec::new(),
+    );
     // `INSERT IGNORE` can store a zero date, which the lake has only in `_rivven_unfit`.
     for cell in wanted.iter_mut().flatten() {
         cell.take_if(|text| text == "0000-00-00");

@@ -1,5 +1,6 @@
-//! Random tables, statements, DDL, copies, kills and failovers. After each round, every table must equal
-//! its replayed topic and the lake, or the source must report why it does not.
+//! Random tables, statements, DDL, edits of the settings, copies, kills and failovers. After each round,
+//! the replayed topic and the lake must have the rows that a new pipeline with those settings would give,
+//! or the source must report why they do not.
 //!
 //! `PROPTEST_RNG_SEED` repeats the statements and kills of a run, but not their timing.
 
@@ -9,14 +10,19 @@ mod grammar;
 mod lake;
 mod marks;
 mod replay;
+mod settings;
 mod table;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use rivven_test_support::wait::eventually;
 use serde_json::{Value, json};
 
 pub(crate) use self::database::Database;
+pub(crate) use self::replay::replay;
+use self::settings::{Settings, TOPICS};
 pub(crate) use self::table::Engine;
 use self::table::{Table, pick};
 use crate::support::broker::Broker;
@@ -24,9 +30,9 @@ use crate::support::lake::{Lake, Readers};
 use crate::support::relay::Service;
 use crate::support::worker::Worker;
 
-const TOPIC: &str = "cdc.events";
+const TOPIC: &str = TOPICS[0];
 const TABLES: usize = 3;
-/// The table whose column `k` is masked. The others exclude `secret`.
+/// The table whose column `k` can be masked.
 const MASKED: usize = 2;
 /// How long a table may differ, because a source notices some DDL only at its next look.
 const PATIENCE: Duration = Duration::from_mins(3);
@@ -66,6 +72,7 @@ async fn campaign(engine: Engine) {
 struct Run {
     rng: Rng,
     tables: Vec<Table>,
+    settings: Settings,
     worker: Worker,
     broker: Broker,
     database: Database,
@@ -79,19 +86,12 @@ struct Run {
 impl Run {
     async fn start(engine: Engine, seed: u64) -> Self {
         let (broker, database) = (Broker::start().await, Database::start(engine).await);
-        let (mut rng, mut tables, mut rules) = (Rng::with_seed(seed), Vec::new(), Vec::new());
+        let (mut rng, mut tables, settings) = (Rng::with_seed(seed), Vec::new(), Settings::first());
         for index in 0..TABLES {
             let table = Table::random(&mut rng, engine, &format!("t{index}"), index == MASKED);
             let statements = [table.create(), vec![table.insert(&mut rng, ddl::ROWS)]].concat();
             log(&statements);
             database.execute(&statements).await;
-            let mut rule = json!({ "schema": database.schema(), "table": table.name });
-            if index == MASKED {
-                rule["column_masks"] = json!({ "k": "*", "secret": "*" });
-            } else {
-                rule["exclude_columns"] = json!(["secret"]);
-            }
-            rules.push(rule);
             tables.push(table);
         }
         if engine == Engine::Postgres {
@@ -104,14 +104,20 @@ impl Run {
                 database.execute(&[all.to_owned()]).await;
             }
         }
-        let mut source = database.source(&rules.into());
-        source["config"]["include_types"] = json!(true);
+        let mut source = database.source(&Value::Null);
+        for (name, value) in settings
+            .config(engine, database.schema())
+            .as_object()
+            .unwrap()
+        {
+            source["config"][name] = value.clone();
+        }
         let service = Service::start(database.address(), &mut source["config"]).await;
         source["topic_config"] = json!({ "partitions": rng.u8(1..4) });
         source["config"]["ordering"] = json!(pick(&mut rng, &["partition", "row"]));
         let lake = Lake::start().await;
         let config =
-            json!({ "sources": { "in": source }, "sinks": { "out": lake.merging_sink(TOPIC) } });
+            json!({ "sources": { "in": source }, "sinks": { "out": lake.merging_sink("cdc.*") } });
         Self {
             worker: Worker::start(&broker, config),
             readers: lake.readers(),
@@ -120,6 +126,7 @@ impl Run {
             forms: Vec::new(),
             rng,
             tables,
+            settings,
             broker,
             database,
         }
@@ -146,8 +153,8 @@ impl Run {
             let (others, mut statements) = (self.transactions(6), Vec::new());
             let choice = self.rng.u8(..6);
             match choice {
-                0 => self.copy(index).await,
-                1 => {}
+                0 if self.settings.rules[index].is_selected => self.copy(index).await,
+                0 | 1 => {}
                 _ => {
                     statements =
                         ddl::random(&mut self.rng, &mut self.tables[index], index == MASKED);
@@ -162,6 +169,9 @@ impl Run {
             if choice == 0 || self.rng.bool() {
                 self.kill().await;
             }
+            if self.rng.u8(..3) == 0 {
+                self.edit().await;
+            }
             let writes = self.transactions(6);
             self.write(&writes).await;
         }
@@ -171,7 +181,52 @@ impl Run {
             self.alter(index).await;
         }
         self.check().await;
+        for _ in 0..3 {
+            self.edit().await;
+            self.check().await;
+        }
         self.verify_while_writing().await;
+    }
+
+    /// Edits the settings while the application writes, and perhaps takes that back.
+    async fn edit(&mut self) {
+        let (before, engine) = (self.settings.clone(), self.tables[0].engine);
+        let must_revert = self.settings.edit(&mut self.rng, engine);
+        self.restart().await;
+        if must_revert || self.rng.u8(..3) == 0 {
+            // Otherwise the revert comes wherever the source happens to be.
+            if self.rng.bool() {
+                self.worker.exec(&["verify", "in", &self.stream(0)]).await;
+            }
+            self.settings = before;
+            self.restart().await;
+        }
+    }
+
+    /// Stops or kills the worker, and starts it with the present settings.
+    async fn restart(&mut self) {
+        let config = self
+            .settings
+            .config(self.tables[0].engine, self.database.schema());
+        let (is_killed, writes) = (self.rng.bool(), [(); 2].map(|()| self.transactions(4)));
+        println!("edit, after a kill: {is_killed}; {config}");
+        self.write(&writes[0]).await;
+        // A worker that does not answer yet has no handler for the signal.
+        self.report().await;
+        if !is_killed {
+            assert_eq!(self.worker.process.terminate().await, Some(0));
+        }
+        self.worker.edit(&config);
+        self.write(&writes[1]).await;
+        if self.rng.u8(..3) == 0 {
+            self.kill().await;
+        }
+    }
+
+    fn selected(&self) -> Vec<usize> {
+        (0..TABLES)
+            .filter(|index| self.settings.rules[*index].is_selected)
+            .collect()
     }
 
     async fn alter_in_every_form(&mut self, engine: Engine) {
@@ -296,8 +351,11 @@ impl Run {
             let (code, text) = self.worker.exec(&["verify", "in"]).await;
             let (mut differences, report) = (self.differences().await, self.report().await);
             if code == 0 && differences.is_empty() {
-                self.lake.merged().await;
-                for table in &self.tables {
+                for index in self.selected() {
+                    let table = (&self.tables[index], &self.settings.rules[index]);
+                    // A folder that the table has left may keep a part of a copy, and is never merged.
+                    let folder = format!("{}/{}", table.1.topic, self.stream(index));
+                    eventually("the merge", async || self.lake.is_merged_in(&folder).await).await;
                     differences
                         .extend(lake::differences(&mut self.readers, &self.database, table).await);
                 }
@@ -309,7 +367,7 @@ impl Run {
                 return;
             }
             let of_sink = self.worker.reports("out", |_| true).await;
-            for index in 0..TABLES {
+            for index in self.selected() {
                 let lists = [&report, &of_sink].map(|it| it["stale_tables"].as_array());
                 let mut stale = lists.into_iter().flatten().flatten();
                 if let Some(stale) = stale.find(|it| it["table"] == self.stream(index)) {
@@ -327,16 +385,27 @@ impl Run {
     }
 
     async fn differences(&self) -> Vec<String> {
-        let (records, mut all) = (self.broker.records(TOPIC).await, Vec::new());
+        let (mut records, mut all) = (BTreeMap::new(), Vec::new());
+        for topic in TOPICS {
+            records.insert(topic, self.broker.records(topic).await);
+        }
         let leak =
             |it: &&rivven_protocol::MessageData| it.value.windows(9).any(|it| it == b":\"secret\"");
-        assert_eq!(records.iter().find(leak).map(|record| &record.value), None);
-        for (index, table) in self.tables.iter().enumerate() {
-            let mut columns = vec!["id", "big"];
-            columns.extend((index != MASKED).then_some("k"));
+        assert_eq!(
+            records
+                .values()
+                .flatten()
+                .find(leak)
+                .map(|record| &record.value),
+            None
+        );
+        for index in self.selected() {
+            let (table, rule) = (&self.tables[index], &self.settings.rules[index]);
+            let mut columns = vec!["id", "big", "k"];
             columns.extend(table.columns.iter().map(|column| column.0));
-            let topic = replay::replay(&records, &self.stream(index), &columns);
-            let found = replay::differences(self.database.rows(table, &columns).await, topic);
+            let topic = replay(&records[rule.topic], &self.stream(index), &columns);
+            let rows = rule.apply(&columns, self.database.rows(table, &columns).await);
+            let found = replay::differences(rows, topic);
             all.extend(
                 found
                     .iter()

@@ -8,7 +8,7 @@ use rivven_test_support::bounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::case::{Case, TABLE, cases, flavors, is_long, numbers, random};
+use super::case::{Case, TABLE, cases, flavors, is_long, numbers, random, stale};
 use super::window::changes_during_a_chunk;
 use crate::support::broker::Broker;
 use crate::support::cdc::warns;
@@ -189,19 +189,18 @@ async fn stop_in_second_chunk(case: &Case<'_>, key: &str) -> (Worker, Value) {
         "CREATE TABLE t (id bigint PRIMARY KEY, v longtext); INSERT INTO t {rows}"
     ))
     .await;
-    let worker = case.start();
+    let mut worker = case.start();
     let report = worker
-        .reports("in", |report| report["status"] == "failed")
+        .reports("in", |report| report["stale_tables"].is_array())
         .await;
+    assert_eq!(worker.process.terminate().await, Some(0));
     (worker, report)
 }
 
 async fn resumes(case: Case<'_>) {
     let (worker, report) = stop_in_second_chunk(&case, "n").await;
-    assert_eq!(
-        (&report["copy"]["table"], &report["copy"]["rows"]),
-        (&json!("resumes.t"), &json!(64))
-    );
+    assert!(stale(&report, "t").unwrap().contains("its copy has failed"));
+    case.checkpoints(r#""rows":64"#).await;
     drop(worker);
     // Move keys into and out of the copied range, and beyond the highest key.
     case.sql(

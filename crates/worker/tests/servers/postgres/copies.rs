@@ -4,7 +4,7 @@ use rivven_test_support::bounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cdc::{Cdc, LARGE, sorted, waits_for};
+use crate::support::cdc::{Cdc, LARGE, is_stale, sorted, waits_for};
 use crate::support::postgres::PASSWORD;
 use crate::support::process::Process;
 
@@ -41,14 +41,9 @@ async fn a_copy_resumes_at_its_last_chunk_without_missing_rows_whose_key_changed
     .await;
     let tables = json!(["t", { "table": "users", "column_masks": { "email": "*" } }]);
     let mut worker = cdc.worker(&tables, &json!({}));
-    worker
-        .assert_error("in", "failed", "cannot copy public.t")
-        .await;
-    let copy = worker.reports("in", |_| true).await["copy"].clone();
-    assert_eq!(
-        (&copy["table"], &copy["tables_left"]),
-        (&json!("public.t"), &json!(2))
-    );
+    is_stale(&worker, "public.t", "its copy has failed").await;
+    is_stale(&worker, "public.users", "its copy has failed").await;
+    assert_eq!(worker.process.terminate().await, Some(0));
     let earlier = cdc.broker.copy_volume();
     cdc.database.sql(
         "UPDATE t SET v = 'new' WHERE name = 'c' AND n < 3;
@@ -58,7 +53,7 @@ async fn a_copy_resumes_at_its_last_chunk_without_missing_rows_whose_key_changed
     );
     worker.process.restart();
     worker
-        .assert_error("in", "failed", "cannot copy public.users")
+        .assert_error("in", "running", "cannot copy public.users")
         .await;
     cdc.converges("t").await;
     assert_eq!(cdc.count("t", "truncate").await, 0);

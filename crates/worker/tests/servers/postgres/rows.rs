@@ -126,7 +126,7 @@ async fn values_that_are_not_published_do_not_stop_the_source() {
     let ascii = json!({ "database": "ascii", "slot_name": "ascii" });
     let worker = cdc.worker(&json!(["bytes"]), &ascii);
     worker
-        .assert_error("in", "failed", "the column v of public.bytes")
+        .assert_error("in", "running", "the column v of public.bytes")
         .await;
     assert_eq!(
         cdc.broker.changes("t.bytes", 1).await,

@@ -18,6 +18,8 @@ loaded: set[pathlib.Path] = set()
 
 def load(view: pathlib.Path) -> None:
     database.execute(view.read_bytes().decode().replace("s3://lake/", ""))
+    # It has replaced the view of the same table in another topic.
+    loaded.difference_update([it for it in loaded if it.parent.name == view.parent.name])
     loaded.add(view)
 
 
@@ -27,13 +29,15 @@ def query(sql: str) -> object:
 
 
 def find(table: str, name: str) -> pathlib.Path:
-    for path in pathlib.Path().glob(f"*/*/{table}/{name}"):
+    """`table` may begin with its topic and a slash."""
+    for path in pathlib.Path().glob(f"*/{table}/{name}" if "/" in table else f"*/*/{table}/{name}"):
         return path
     raise FileNotFoundError(f"{table} has no {name}")
 
 
 def read_view(table: str) -> object:
-    view, sql = find(table, "view.sql"), f'SELECT COLUMNS(*)::VARCHAR FROM "{table}"'
+    view = find(table, "view.sql")
+    sql = f'SELECT COLUMNS(*)::VARCHAR FROM "{view.parent.name}"'
     if view in loaded:
         try:
             return query(sql)

@@ -70,8 +70,13 @@ impl Lake {
     }
 
     pub(crate) async fn is_merged(&self) -> bool {
+        self.is_merged_in("").await
+    }
+
+    /// Considers only the folders whose path has `part`.
+    pub(crate) async fn is_merged_in(&self, part: &str) -> bool {
         for ObjectMeta { location, .. } in self.objects().await {
-            if location.filename() == Some("index.json") {
+            if location.filename() == Some("index.json") && location.as_ref().contains(part) {
                 let content = self.store.get(&location).await.unwrap().bytes().await;
                 let index: Value = serde_json::from_slice(&content.unwrap()).unwrap();
                 if index["is_merging"] == true || !index["changed_at"].is_null() {

@@ -103,6 +103,18 @@ impl Worker {
         }
     }
 
+    /// Kills the worker unless it has ended, and starts it with other settings of the source `in`.
+    pub(crate) fn edit(&mut self, settings: &Value) {
+        self.process.kill();
+        let mut config: Value =
+            serde_json::from_slice(&std::fs::read(&self.file).unwrap()).unwrap();
+        for (name, value) in settings.as_object().unwrap() {
+            config["sources"]["in"]["config"][name] = value.clone();
+        }
+        std::fs::write(&self.file, format!("{config:#}")).unwrap();
+        self.process.restart();
+    }
+
     /// A command that runs beside the worker, as with `kubectl exec`.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rivven-worker"));

@@ -1,0 +1,398 @@
+//! The tables of a CDC source: it applies events to their [states](TableState), and reports and stores these.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, anyhow, ensure};
+use chrono::Utc;
+use serde::{Deserialize, Serialize};
+
+use super::command;
+use super::recipe::{Recipe, Recipes};
+use super::selection::{Rule, SnapshotMode};
+use super::table_state::{Doubt, Event, Pending, Repair, TableState};
+use super::verdicts::{Verdict, Verdicts};
+use crate::connector::Context;
+use crate::error::{OfTable, permanent};
+use crate::status::{CopyProgress, StaleTable};
+
+pub(crate) const RENUMBERED: &str = "its changes were repeated while other tables were selected";
+const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
+
+/// What keeps tables from being captured, by their `stream` names.
+pub(crate) type Problems = BTreeMap<String, String>;
+
+/// The states in a checkpoint, in the form that earlier worker versions read and write.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stored {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) pending: BTreeMap<String, Pending>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) stale: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) repairs: BTreeMap<String, Repair>,
+    /// Why pending copies have failed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    failures: BTreeMap<String, String>,
+}
+
+impl Stored {
+    pub(crate) fn block(&mut self, table: &str, cause: &str) {
+        self.stale.insert(table.to_owned(), cause.to_owned());
+        self.repairs.insert(table.to_owned(), Repair::AfterCause);
+    }
+}
+
+/// The source's settings `snapshot.mode` and `skip_failing_tables`.
+#[derive(Clone, Copy)]
+pub(crate) struct Policy {
+    pub(crate) mode: SnapshotMode,
+    pub(crate) skips: bool,
+}
+
+pub(crate) struct Roster<'a> {
+    context: &'a Context,
+    verdicts: &'a Verdicts,
+    policy: Policy,
+    states: BTreeMap<String, TableState>,
+    /// The tables in [`TableState::Copying`], for which the stream looks after every change.
+    copying: BTreeSet<String>,
+    pub(crate) recipes: Recipes,
+    /// The checkpoint is from a worker version without recipes, which may have captured any table.
+    is_upgraded: bool,
+    /// Tables whose rows that a copy has read are obsolete. The copier clears this set.
+    pub(crate) restarted: BTreeSet<String>,
+}
+
+impl<'a> Roster<'a> {
+    pub(crate) fn new(
+        (context, verdicts): (&'a Context, &'a Verdicts),
+        policy: Policy,
+        recipes: Option<Recipes>,
+    ) -> Self {
+        Self {
+            context,
+            verdicts,
+            policy,
+            states: BTreeMap::new(),
+            copying: BTreeSet::new(),
+            is_upgraded: recipes.is_none(),
+            recipes: recipes.unwrap_or_default(),
+            restarted: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn load(&mut self, mut stored: Stored, copied: BTreeSet<String>) {
+        for table in copied {
+            self.set(&table, TableState::InSync);
+        }
+        for (table, copy) in stored.pending {
+            let is_copied = self.state(&table).is_copied();
+            let state = TableState::Copying {
+                copy,
+                doubt: None,
+                is_copied,
+            };
+            let state = match stored.failures.remove(&table) {
+                Some(cause) => state.next(Event::CopyFailed(cause), false),
+                None => state,
+            };
+            self.set(&table, state);
+        }
+        for (table, cause) in stored.stale {
+            let repair = stored.repairs.remove(&table).unwrap_or_default();
+            let state = self.state(&table).clone();
+            self.set(&table, state.with_doubt(Some(Doubt { cause, repair })));
+        }
+    }
+
+    pub(crate) fn stored(&self) -> Stored {
+        let mut stored = Stored::default();
+        for (table, state) in &self.states {
+            if let Some(copy) = state.copy() {
+                let copy = Pending {
+                    is_clean: false,
+                    ..copy.clone()
+                };
+                stored.pending.insert(table.clone(), copy);
+            }
+            if let Some(cause) = state.failure() {
+                stored.failures.insert(table.clone(), cause.clone());
+            }
+            if let Some(Doubt { cause, repair }) = state.doubt() {
+                stored.stale.insert(table.clone(), cause.clone());
+                stored.repairs.insert(table.clone(), *repair);
+            }
+        }
+        stored
+    }
+
+    pub(crate) fn state(&self, table: &str) -> &TableState {
+        self.states.get(table).unwrap_or(&TableState::Uncopied)
+    }
+
+    /// The tables whose state meets a condition, except those in [`TableState::Uncopied`].
+    pub(crate) fn names(&self, condition: impl Fn(&TableState) -> bool) -> BTreeSet<String> {
+        let states = self.states.iter().filter(|(_, state)| condition(state));
+        states.map(|(table, _)| table.clone()).collect()
+    }
+
+    pub(crate) fn copying(&self) -> &BTreeSet<String> {
+        &self.copying
+    }
+
+    /// The progress of a copy, which the copier advances.
+    pub(crate) fn copy_mut(&mut self, table: &str) -> Option<&mut Pending> {
+        match self.states.get_mut(table)? {
+            TableState::Copying { copy, .. } => Some(copy),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_hidden(&self, table: &str) -> bool {
+        matches!(self.state(table), TableState::Hidden)
+    }
+
+    pub(crate) fn may_copy(&self) -> bool {
+        self.policy.mode != SnapshotMode::Never
+    }
+
+    /// Whether readers must wait for the table's first copy.
+    pub(crate) fn awaits_copy(&self, table: &str) -> bool {
+        let state = self.state(table);
+        !state.is_copied()
+            && (state.copy().is_some() || self.may_copy() && state.blocker().is_some())
+    }
+
+    fn set(&mut self, table: &str, state: TableState) {
+        if matches!(state, TableState::Copying { .. }) {
+            self.copying.insert(table.to_owned());
+        } else {
+            self.copying.remove(table);
+        }
+        if state == TableState::Uncopied {
+            self.states.remove(table);
+        } else {
+            self.states.insert(table.to_owned(), state);
+        }
+    }
+
+    /// Changes the state of a table, and tells the user what they must know of that.
+    pub(crate) fn apply(&mut self, table: &str, event: Event) {
+        let old = self.state(table).clone();
+        let new = old.clone().next(event.clone(), self.may_copy());
+        let cause = match &event {
+            Event::Invalidated(cause) => Some(cause),
+            Event::Unblocked => old.blocker(),
+            Event::Time(_) if new != old => old.doubt().map(|doubt| &doubt.cause),
+            _ => None,
+        };
+        if cause.is_some() || matches!(event, Event::Requested | Event::Concealed) {
+            self.restarted.insert(table.to_owned());
+        }
+        if cause.is_some() || matches!(event, Event::Doubted(_)) {
+            self.verdicts.note_doubt(table);
+        }
+        match (cause.filter(|_| new.copy().is_some()), &event) {
+            (Some(_), Event::Unblocked) => tracing::info!("{table} can be captured, and is copied"),
+            (Some(cause), _) => tracing::warn!("{table} is copied again, because {cause}"),
+            (None, _) => {}
+        }
+        let command = || command::copy(self.context, table);
+        if let Event::CopyFailed(cause) = &event {
+            self.context.status.error(&anyhow!(
+                "cannot copy {table}: {cause}; to try again with the same settings, run `{}`",
+                command()
+            ));
+        } else if let Some(Doubt { cause, .. }) = new.doubt()
+            && new.blocker().is_none()
+            && old.doubt().is_none_or(|old| old.cause != *cause)
+        {
+            self.context.status.error(&anyhow!(
+                "the records of {table} may differ from the table, because {cause}; to copy it again, run `{}`",
+                command()
+            ));
+        }
+        self.set(table, new);
+    }
+
+    /// Handles a table whose rows were added or removed without a change that the source could publish.
+    pub(crate) fn invalidate(&mut self, table: &str, cause: &str) {
+        self.apply(table, Event::Invalidated(cause.to_owned()));
+    }
+
+    pub(crate) fn doubt(&mut self, table: &str, cause: &str, repair: Repair) {
+        let cause = cause.to_owned();
+        self.apply(table, Event::Doubted(Doubt { cause, repair }));
+    }
+
+    /// Lists a table without an error, because its records are right.
+    pub(crate) fn list(&mut self, table: &str, cause: &str) {
+        let doubt = Doubt {
+            cause: cause.to_owned(),
+            repair: Repair::OnRequest,
+        };
+        self.set(
+            table,
+            self.state(table)
+                .clone()
+                .next(Event::Doubted(doubt), self.may_copy()),
+        );
+    }
+
+    /// Call this once in a process, before all other events.
+    pub(crate) fn start(&mut self) {
+        for table in self.names(|state| state.copy().is_some()) {
+            self.apply(&table, Event::Started);
+        }
+    }
+
+    /// Captures a table with these settings. `columns` are those that it has now.
+    pub(crate) fn capture(&mut self, table: &str, recipe: Recipe, columns: &[String]) {
+        let old = self.recipes.get(table);
+        if let Some(cause) = old.and_then(|old| recipe.difference(old, columns)) {
+            self.invalidate(table, &cause);
+        }
+        self.recipes.insert(table.to_owned(), recipe);
+    }
+
+    /// Forgets the state of the tables that the settings no longer select, and keeps their recipes.
+    pub(crate) fn deselect(&mut self, is_selected: impl Fn(&str, Option<&Rule>) -> bool) {
+        for (table, recipe) in &mut self.recipes {
+            recipe.is_deselected |= !is_selected(table, Some(&recipe.rule));
+        }
+        for table in self.names(|_| true) {
+            if !is_selected(&table, self.recipes.get(&table).map(|it| &it.rule)) {
+                self.set(&table, TableState::Uncopied);
+            }
+        }
+    }
+
+    /// Forgets a table that the database no longer has.
+    pub(crate) fn forget(&mut self, table: &str) {
+        self.set(table, TableState::Uncopied);
+        self.restarted.insert(table.to_owned());
+        if self.recipes.get(table).is_some_and(|it| !it.is_deselected) {
+            self.recipes.remove(table);
+        }
+    }
+
+    /// Lists these tables for as long as their problems last, and reports the new ones in one error. A
+    /// table that was listed before is unblocked if it `is_usable`.
+    pub(crate) fn block(&mut self, problems: &Problems, is_usable: impl Fn(&str) -> bool) {
+        for table in self.names(|state| state.blocker().is_some()) {
+            if !problems.contains_key(&table) && is_usable(&table) {
+                self.apply(&table, Event::Unblocked);
+            }
+        }
+        let mut new = problems.clone();
+        new.retain(|table, problem| {
+            !self.is_hidden(table) && self.state(table).blocker() != Some(problem)
+        });
+        for (table, problem) in &new {
+            self.doubt(table, problem, Repair::AfterCause);
+        }
+        if !new.is_empty() {
+            self.context.status.error(&anyhow!(describe(&new)));
+        }
+    }
+
+    /// Whether the user has agreed that changes of this table are lost, or no reader has got any.
+    fn may_skip(&self, table: &str) -> bool {
+        let is_captured = self.recipes.get(table).is_some_and(|it| !it.is_deselected);
+        self.policy.skips
+            || self.is_hidden(table)
+            || !(is_captured || self.is_upgraded || self.state(table).is_copied())
+    }
+
+    /// Fails unless the source may skip the changes of these tables, which it could not publish.
+    pub(crate) fn require(&self, mut unfit: Problems) -> Result<()> {
+        unfit.retain(|table, _| !self.may_skip(table));
+        ensure!(unfit.is_empty(), "{}, {SKIP}", describe(&unfit));
+        Ok(())
+    }
+
+    /// Handles the error of one change. Returns it unless the source may go on without that change.
+    pub(crate) fn skip(&mut self, table: &str, error: anyhow::Error) -> Result<()> {
+        let OfTable(cause) = error.downcast()?;
+        ensure!(self.may_skip(table), permanent!("{cause}, {SKIP}"));
+        // A copy would fail at the same row, after its `truncate` has emptied the readers' table.
+        self.doubt(
+            table,
+            &format!("a change was skipped ({cause})"),
+            Repair::OnRequest,
+        );
+        Ok(())
+    }
+
+    /// Applies what comparisons have found, and begins the copies that are due. Returns those.
+    pub(crate) fn tick(&mut self, is_captured: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        // Otherwise a copy or the end of a cause is still to come.
+        let is_open = |table: &str| {
+            let state = self.state(table);
+            is_captured(table)
+                && !self.is_hidden(table)
+                && state.copy().is_none()
+                && state.blocker().is_none()
+        };
+        for (table, verdict) in self.verdicts.take(is_open) {
+            let repair = self.state(&table).doubt().map(|doubt| doubt.repair);
+            match verdict {
+                Verdict::Equal if repair.is_some() => {
+                    tracing::info!("{table} is no longer stale, because verify has found it equal");
+                    self.apply(&table, Event::Matched);
+                }
+                Verdict::Differs if repair != Some(Repair::OnRequest) => {
+                    self.invalidate(&table, "verify has found a difference");
+                }
+                // A difference that no copy repairs must not flood the topic.
+                Verdict::DiffersAgain => {
+                    let cause = "verify has found a difference again after a copy";
+                    self.doubt(&table, cause, Repair::OnRequest);
+                }
+                Verdict::Equal | Verdict::Differs => {}
+            }
+        }
+        let mut stale = self.names(|state| matches!(state, TableState::Stale { .. }));
+        stale.retain(|table| {
+            self.apply(table, Event::Time(Utc::now()));
+            self.copying.contains(table)
+        });
+        stale
+    }
+
+    /// The entry in the status while `table` is copied.
+    pub(crate) fn progress(&self, table: &str) -> Option<CopyProgress> {
+        let copy = self.state(table).copy();
+        Some(CopyProgress {
+            table: table.to_owned(),
+            rows: copy.filter(|_| self.copying.contains(table))?.rows,
+            estimated_rows: None,
+            tables_left: self.copying.len(),
+            waiting_for: None,
+        })
+    }
+
+    pub(crate) fn stale_tables(&self) -> Vec<StaleTable> {
+        let entry = |(table, state): (&String, &TableState)| {
+            let cause = state.report()?;
+            Some(StaleTable {
+                table: table.clone(),
+                cause,
+            })
+        };
+        self.states.iter().filter_map(entry).collect()
+    }
+}
+
+/// Names all tables before their causes, because a status cuts a long message.
+pub(crate) fn describe(problems: &Problems) -> String {
+    let names: Vec<_> = problems.keys().map(String::as_str).collect();
+    let mut causes: Vec<_> = problems.values().map(String::as_str).collect();
+    causes.dedup();
+    format!(
+        "records of {} are missing, because {}",
+        names.join(", "),
+        causes.join("; and ")
+    )
+}

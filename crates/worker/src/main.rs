@@ -9,6 +9,7 @@ mod error;
 mod http;
 mod metrics;
 mod net;
+mod pack;
 mod redact;
 mod retry;
 mod server;

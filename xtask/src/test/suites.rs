@@ -208,6 +208,7 @@ pub(crate) fn benchmark() -> Result<()> {
         .env(EXACT_BOUNDS, "1")
         .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
         .env("RIVVEN_PROXY", checkout::released("rivven-proxy")?)
+        .env("RIVVEN_BACKUP", checkout::released("rivven-backup")?)
         .env("RIVVEN_WORKER", checkout::released("rivven-worker")?)
         .show()
 }

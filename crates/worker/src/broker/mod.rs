@@ -3,14 +3,15 @@
 mod budget;
 mod transport;
 
+use std::collections::HashMap;
 use std::ops::{Deref, DerefMut, Range};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 pub(crate) use rivven_broker_client::Partition;
 use rivven_broker_client::topic::check_name;
 pub(crate) use rivven_broker_client::topic::is_name_character;
 use rivven_broker_client::{Class, Client, Refused};
-use rivven_protocol::BatchRecord;
+use rivven_protocol::{BatchRecord, Request, Response};
 
 pub(crate) use self::budget::Share;
 use self::transport::Router;
@@ -90,6 +91,17 @@ impl Broker {
         self.partitions(topic)
             .await?
             .with_context(|| format!("the new topic {topic} is missing: see the broker's log"))
+    }
+
+    /// The settings of a topic, by the broker's names.
+    pub(crate) async fn settings(&mut self, topic: &str) -> Result<HashMap<String, String>> {
+        let topics = vec![topic.to_owned()];
+        let request = Request::DescribeTopicConfigs { topics };
+        let Response::TopicConfigsDescribed { configs } = self.request(None, request).await? else {
+            bail!("the broker does not describe the topic {topic}: see the broker's log");
+        };
+        let all = configs.into_iter().flat_map(|topic| topic.configs);
+        Ok(all.map(|(name, setting)| (name, setting.value)).collect())
     }
 
     /// The partition's offsets. The start is capped at the end, so that a reader there misses no new

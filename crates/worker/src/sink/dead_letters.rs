@@ -12,6 +12,7 @@ use super::entry::Entry;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
 use crate::error::permanent;
+use crate::pack::Id;
 
 /// This many consecutive rejections suggest a broken destination rather than bad records.
 const LONG_STREAK: usize = 20;
@@ -57,10 +58,10 @@ pub(crate) async fn publish(
         record: MessageData::new(*offset, note(partition, *offset), 0),
         reason: "it is too large for the broker to send, so only a dead-letter topic helps".into(),
     }));
-    rejections.sort_by_key(|rejection| rejection.record.offset);
+    rejections.sort_by_key(|rejection| Id::of(&rejection.record));
     for Rejection { record, reason } in rejections {
-        let offset = record.offset;
-        let problem = format!("offset {offset} of {partition} was rejected ({reason})");
+        let (id, offset) = (Id::of(&record), record.offset);
+        let problem = format!("{id} of {partition} was rejected ({reason})");
         let Some(topic) = entry.dead_letter_topic.clone() else {
             broker
                 .commit(&entry.consumer_group, partition, offset)

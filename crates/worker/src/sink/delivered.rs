@@ -23,7 +23,8 @@ pub(crate) struct Delivered(Mutex<HashMap<Partition, RecordId>>);
 
 impl Delivered {
     pub(crate) async fn add(&self, batch: &Batch) {
-        if let Some(last) = batch.records.last() {
+        // A pack counts only with its last change.
+        if let Some(last) = batch.records.iter().rfind(|it| it.offset < batch.next) {
             let (offset, timestamp) = (last.offset, last.timestamp);
             let mut all = self.0.lock().await;
             all.insert(batch.partition.clone(), RecordId { offset, timestamp });

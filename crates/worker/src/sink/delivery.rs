@@ -8,14 +8,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rivven_protocol::MessageData;
 
 use crate::http::InternalError;
+use crate::pack::Id;
 
 #[derive(Default)]
 pub(crate) struct Delivery(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The offsets that need no further request, with the reason if the record was rejected.
-    settled: HashMap<u64, Option<String>>,
+    /// The records that need no further request, with the reason if one was rejected.
+    settled: HashMap<Id, Option<String>>,
     /// The maximum number of records per request, set after a request was refused.
     limit: Option<usize>,
     /// The first record that may have caused the failure of the last write.
@@ -36,18 +37,18 @@ impl Delivery {
         let state = self.lock();
         let pending = records
             .iter()
-            .filter(|record| !state.settled.contains_key(&record.offset));
+            .filter(|record| !state.settled.contains_key(&Id::of(record)));
         let request: Vec<_> = pending.take(state.limit.unwrap_or(usize::MAX)).collect();
         (!request.is_empty()).then_some(request)
     }
 
     pub(crate) fn accept(&self, record: &MessageData) {
-        self.lock().settled.insert(record.offset, None);
+        self.lock().settled.insert(Id::of(record), None);
     }
 
     pub(crate) fn reject(&self, record: &MessageData, reason: &dyn Display) {
         let reason = Some(reason.to_string());
-        self.lock().settled.insert(record.offset, reason);
+        self.lock().settled.insert(Id::of(record), reason);
     }
 
     /// Handles a refused request: halves the next request, or rejects the record if there was only one.
@@ -97,6 +98,6 @@ impl Delivery {
 
     /// Why a record was rejected, if it was.
     pub(crate) fn reason(&self, record: &MessageData) -> Option<String> {
-        self.lock().settled.get(&record.offset)?.clone()
+        self.lock().settled.get(&Id::of(record))?.clone()
     }
 }

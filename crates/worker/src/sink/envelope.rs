@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::json::depth;
+use crate::pack::Id;
 
 /// Parsers fail or crash at about 1000 levels, which would also fail the other records of a request.
 const MAX_DEPTH: usize = 500;
@@ -53,13 +54,17 @@ pub(crate) fn write(
     if !include_metadata {
         return Ok(serde_json::to_writer(output, &data)?);
     }
+    let mut metadata = json!({ "partition": record.partition, "offset": record.offset });
+    if let Some(index) = Id::of(record).index {
+        metadata["index"] = index.into();
+    }
     let envelope = Envelope {
         event_type: "record",
         stream: topic,
         namespace: (),
         timestamp: time(record),
         data,
-        metadata: json!({ "partition": record.partition, "offset": record.offset }),
+        metadata,
     };
     Ok(serde_json::to_writer(output, &envelope)?)
 }

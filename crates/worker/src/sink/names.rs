@@ -4,6 +4,7 @@ use rivven_protocol::MessageData;
 use serde::Deserialize;
 
 use super::envelope;
+use crate::pack::Id;
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -39,7 +40,8 @@ impl Partitioning {
 
 /// Names an object so that equal names mean equal records, and an upload overwrites only itself. The
 /// name has the last record's time, because after a restore a range can mix old and new records. It has
-/// the record count, because compaction or an incomplete backup can leave gaps.
+/// the record count, because compaction or an incomplete backup can leave gaps. It has the index
+/// of the first change, because several objects can begin in one pack.
 pub(crate) fn range(
     partition: u32,
     first: &MessageData,
@@ -50,9 +52,9 @@ pub(crate) fn range(
         "{partition}-{:020}-{:020}-{}",
         first.offset, last.offset, last.timestamp
     );
-    if last.offset - first.offset >= count as u64 {
-        format!("{name}-{count}")
-    } else {
-        name
+    match Id::of(first).index {
+        Some(index) => format!("{name}-{count}-{index}"),
+        None if last.offset - first.offset + 1 == count as u64 => name,
+        None => format!("{name}-{count}"),
     }
 }

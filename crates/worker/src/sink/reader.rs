@@ -17,6 +17,7 @@ use super::rate::Limiter;
 use super::subscription;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
+use crate::pack::{Id, unpack};
 use crate::status::State;
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,24 +31,34 @@ const MAX_BYTES_AHEAD: usize = 4 << 20;
 
 struct Cursor {
     partition: Partition,
+    /// The offset to commit. It stays at a pack until the last change of that is read.
     next: u64,
+    /// The first change that is still to be read, if a batch has ended within the pack at `next`.
+    within: Option<Id>,
     /// The time of the last record that was read.
     timestamp: Option<i64>,
     /// When the partition was first seen to have unread records.
     waiting_since: Option<Instant>,
-    /// The records that follow `next`, if they are fetched already.
+    /// The records that follow, if they are fetched already.
     ahead: VecDeque<MessageData>,
     /// Their size when they were fetched.
     bytes_ahead: usize,
 }
 
 impl Cursor {
+    /// Continues with what is ahead of `last`.
+    fn stop_after(&mut self, last: &MessageData) {
+        let following = self.ahead.front().map(Id::of);
+        self.within = following.filter(|it| it.offset == last.offset);
+        self.next = last.offset + u64::from(self.within.is_none());
+        self.timestamp = Some(last.timestamp);
+    }
+
     /// The next `count` records that were fetched ahead, if there are so many.
     fn take_ahead(&mut self, count: usize) -> Option<Batch> {
-        let last = self.ahead.get(count.checked_sub(1)?)?;
-        let start = std::mem::replace(&mut self.next, last.offset + 1);
-        self.timestamp = Some(last.timestamp);
-        let records: Vec<_> = self.ahead.drain(..count).collect();
+        self.ahead.get(count.checked_sub(1)?)?;
+        let (start, records) = (self.next, Vec::from_iter(self.ahead.drain(..count)));
+        self.stop_after(records.last()?);
         Some(Batch {
             partition: self.partition.clone(),
             bytes: records.iter().map(size).sum::<usize>() as u64,
@@ -199,6 +210,7 @@ impl<'a> Reader<'a> {
             self.cursors.push_back(Cursor {
                 partition,
                 next,
+                within: None,
                 timestamp: None,
                 waiting_since: None,
                 ahead: VecDeque::new(),
@@ -222,14 +234,14 @@ impl<'a> Reader<'a> {
                 "offset {} is no longer in {}, so the sink continues at {}: check the topic's retention, and whether it was restored",
                 cursor.next, cursor.partition, bounds.start
             ));
-            (cursor.next, cursor.timestamp) = (bounds.start, None);
+            (cursor.next, cursor.within, cursor.timestamp) = (bounds.start, None, None);
             // A batch without records shows the gap even if the partition is idle.
             if self.replica.is_some() {
                 return self.read(cursor, bounds.start).await.map(Some);
             }
         }
         if cursor.next == bounds.end {
-            cursor.waiting_since = None;
+            (cursor.waiting_since, cursor.within) = (None, None);
             return Ok(None);
         }
         self.has_found_records = true;
@@ -262,7 +274,13 @@ impl<'a> Reader<'a> {
             let broker = &mut *self.broker.lock().await;
             let wanted = limit - records.len();
             let count = if limit < least { least } else { wanted };
-            let mut page = pages.next(broker, count).await?;
+            let page = pages
+                .next(broker, count)
+                .await?
+                .into_iter()
+                .flat_map(unpack);
+            let is_unread = |it: &MessageData| cursor.within.is_none_or(|id| id <= Id::of(it));
+            let mut page: Vec<_> = page.filter(is_unread).collect();
             if page.len() > wanted {
                 cursor.bytes_ahead = page.iter().map(size).sum();
                 cursor.ahead = page.split_off(wanted).into();
@@ -270,10 +288,16 @@ impl<'a> Reader<'a> {
             bytes += page.iter().map(size).sum::<usize>() as u64;
             records.extend(page);
         }
-        (cursor.next, cursor.timestamp) = match records.last() {
-            Some(last) if !cursor.ahead.is_empty() => (last.offset + 1, Some(last.timestamp)),
-            _ => (pages.rest.start, pages.timestamp),
-        };
+        if let Some(last) = records.last().filter(|_| !cursor.ahead.is_empty()) {
+            cursor.stop_after(last);
+        } else {
+            (cursor.next, cursor.within, cursor.timestamp) =
+                (pages.rest.start, None, pages.timestamp);
+        }
+        // Packs overfill a page of any size, and the broker can send them again.
+        if bytes_ahead >= MAX_BYTES_AHEAD || cursor.ahead.len() < limit {
+            (cursor.ahead, cursor.bytes_ahead) = (VecDeque::new(), 0);
+        }
         // The broker also skips a record with a wrong checksum, so a gap may mean corruption.
         if pages.unreadable > 0 {
             tracing::warn!(

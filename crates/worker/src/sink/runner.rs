@@ -19,6 +19,7 @@ use super::trial::Trial;
 use crate::broker::Broker;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
 use crate::error::Permanent;
+use crate::pack::Id;
 use crate::retry::Backoff;
 use crate::status::State;
 
@@ -196,8 +197,9 @@ impl Sink {
             };
             if let Some(record) = batch.delivery.take_suspect() {
                 let mut problem = format!(
-                    "offset {} of {} is not delivered",
-                    record.offset, batch.partition
+                    "{} of {} is not delivered",
+                    Id::of(&record),
+                    batch.partition
                 );
                 // Without dead letters, a rejection would only stop the retries.
                 if self.entry.dead_letter_topic.is_none() {

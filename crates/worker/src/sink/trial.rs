@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 use super::destination::{Batch, Destination};
 use super::entry::StartOffset;
 use crate::broker::Broker;
+use crate::pack::{Id, unpack};
 
 /// The failures of one record before the destination is probed. Most outages end earlier.
 const FAILURES: u32 = 8;
@@ -17,7 +18,7 @@ const PROOFS: u32 = 3;
 
 #[derive(Default)]
 pub(crate) struct Trial {
-    offset: u64,
+    id: Id,
     failures: u32,
     proofs: u32,
 }
@@ -32,9 +33,9 @@ impl Trial {
         batch: &Batch,
         record: &MessageData,
     ) -> bool {
-        if self.offset != record.offset {
+        if self.id != Id::of(record) {
             *self = Self {
-                offset: record.offset,
+                id: Id::of(record),
                 ..Self::default()
             };
         }
@@ -62,17 +63,16 @@ impl Trial {
 
 /// The record directly before a batch.
 async fn previous(broker: &Mutex<Broker>, batch: &Batch) -> Result<Option<MessageData>> {
-    let Some(offset) = batch
-        .records
-        .first()
-        .and_then(|first| first.offset.checked_sub(1))
-    else {
+    let first = batch.records.first().map(Id::of).unwrap_or_default();
+    let begins_record = first.index.unwrap_or(0) == 0;
+    let Some(offset) = first.offset.checked_sub(begins_record.into()) else {
         return Ok(None);
     };
-    let mut page = broker
+    let page = broker
         .lock()
         .await
         .consume(&batch.partition, offset, 1)
         .await?;
-    Ok(page.pop().filter(|record| record.offset == offset))
+    let mut records = page.into_iter().flat_map(unpack);
+    Ok(records.rfind(|record| record.offset == offset && Id::of(record) < first))
 }

@@ -30,7 +30,7 @@ use anyhow::{Result, bail};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::publisher::{Target, TopicConfig};
+use self::publisher::{Order, Target, TopicConfig};
 use crate::broker::check_topic_name;
 use crate::config::parse;
 use crate::connector::Connector;
@@ -56,12 +56,22 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
     check_topic_name(&topic)?;
     // Every source has this setting.
     let ordering = config.as_object_mut().and_then(|it| it.remove("ordering"));
-    let target = Target {
+    let mut target = Target {
         topic,
         config: topic_config,
         ordering: serde_json::from_value(ordering.unwrap_or_else(|| "partition".into()))
             .map_err(|_| anyhow::anyhow!("invalid setting ordering: expected partition or row"))?,
     };
+    if connector.ends_with("-cdc") {
+        match config
+            .as_object_mut()
+            .and_then(|it| it.remove("pack_changes"))
+        {
+            Some(Value::Bool(true)) => target.ordering = Order::Packed,
+            Some(Value::Bool(false)) | None => {}
+            Some(_) => bail!("invalid setting pack_changes: expected true or false"),
+        }
+    }
     Ok(match connector.as_str() {
         "postgres-cdc" => {
             let config = address::expand(config, ["postgresql", "postgres"])?;

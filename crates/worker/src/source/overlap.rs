@@ -39,15 +39,18 @@ pub(crate) async fn search(broker: &mut Broker, own: &Own) -> Result<Option<Stri
     let mut newest = BTreeMap::new();
     for partition in own.partitions(broker).await? {
         let Range { start, end } = broker.bounds(&partition).await?;
-        let middle = end.saturating_sub(SEARCHED).max(start);
-        for offsets in [start..middle, middle..end] {
+        // Among packs, the second search reaches its limit before the newest ones.
+        for count in [end, SEARCHED, SAMPLED] {
+            let offsets = end.saturating_sub(count).max(start)..end;
             let visit = |record: Record, time| {
                 if record.metadata.database.is_some() && own.has(&record, &partition) {
                     let known = newest.entry(name(&record, &partition)).or_default();
                     *known = (time, own.is_foreign(&record)).max(*known);
                 }
             };
-            tail::scan(broker, &partition, offsets, SEARCHED, visit).await?;
+            if tail::scan(broker, &partition, offsets, SEARCHED, visit).await? {
+                break;
+            }
         }
     }
     newest.retain(|_, (_, is_foreign)| *is_foreign);

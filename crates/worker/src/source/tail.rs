@@ -13,10 +13,13 @@ use serde::Deserialize;
 use super::event::Generation;
 use super::marks::Marks;
 use crate::broker::{Broker, Partition};
+use crate::pack::unpack;
 
 /// Other producers of a topic must not delay the start of an idle source without limit.
 const MAX_RECORDS: u64 = 200_000;
 const PAGE: usize = 1000;
+/// So many changes of a pack count as one record, because a source publishes them that much faster.
+const PACKED_CHANGES: usize = 10;
 
 /// Tells the records of a source from those of others.
 #[derive(Clone, Default)]
@@ -91,9 +94,12 @@ pub(crate) async fn scan(
     let (mut reader, mut count) = (Reader::new(partition.clone(), offsets, None), 0);
     while !reader.rest.is_empty() && count < limit {
         for record in reader.next(broker, PAGE).await? {
-            count += 1;
-            if let Ok(change) = serde_json::from_slice(&record.value) {
-                visit(change, record.timestamp);
+            let changes = unpack(record);
+            count += changes.len().div_ceil(PACKED_CHANGES) as u64;
+            for change in changes {
+                if let Ok(record) = serde_json::from_slice(&change.value) {
+                    visit(record, change.timestamp);
+                }
             }
         }
     }

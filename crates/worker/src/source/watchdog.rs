@@ -186,6 +186,6 @@ fn unreachable() -> Warning {
 }
 
 fn slow_ordering() -> Warning {
-    let message = "the source falls behind with `ordering: partition`; `ordering: row` is many times faster, and is safe unless a consumer needs the changes of different rows in their order without sorting by position";
+    let message = "the source falls behind with `ordering: partition`; `pack_changes: true` is many times faster in the same order, if every consumer can unpack; `ordering: row` is faster too, and is safe unless a consumer needs the changes of different rows in their order";
     (ORDERING, message.to_owned())
 }

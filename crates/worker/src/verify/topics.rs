@@ -9,6 +9,7 @@ use rivven_protocol::MessageData;
 
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
+use crate::pack::unpack;
 
 const PAGE: usize = 1000;
 
@@ -61,7 +62,8 @@ impl Topics {
         let mut reader = Reader::new(partition.clone(), offsets, None);
         while !reader.rest.is_empty() {
             let started = Instant::now();
-            for message in reader.next(&mut self.broker, PAGE).await? {
+            let page = reader.next(&mut self.broker, PAGE).await?;
+            for message in page.into_iter().flat_map(unpack) {
                 visit(&partition, &message)?;
             }
             if self.is_paced {

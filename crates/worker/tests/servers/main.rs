@@ -16,6 +16,7 @@ mod memory;
 mod mysql;
 mod objects;
 mod operator;
+mod packs;
 mod pipeline;
 mod postgres;
 mod program;

@@ -5,23 +5,30 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use chrono::Utc;
+use chrono::{DateTime, Utc};
 use futures::future::join_all;
 use rivven_protocol::{BatchRecord, MessageData, Request, Response};
-use rivven_test_support::bounds;
 use rivven_test_support::proxy::Proxy;
+use rivven_test_support::{bounds, wire};
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 
 use crate::benchmark::MAX_MIB;
-use crate::support::broker::Broker;
+use crate::support::backup::Archive;
+use crate::support::broker::{Broker, Client};
+use crate::support::lake::Lake;
+use crate::support::packs::unpack;
 use crate::support::postgres::Postgres;
 use crate::support::process::{Process, output};
 use crate::support::relay::accepted;
 use crate::support::worker::Worker;
 
 const COLUMNS: &str = "(id serial PRIMARY KEY, customer_id int, note text)";
+const MAX_PACKING_MIB: u64 = 64;
+const TICK_MS: u32 = 100;
 const BARE_CONNECTIONS: usize = 90;
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -270,8 +277,196 @@ async fn compare(
     (medians, peak_mib)
 }
 
+/// A broker on a disk behind its proxy, and a database.
+struct Site {
+    broker: Broker,
+    proxy: Proxy,
+    database: Postgres,
+}
+
+impl Site {
+    async fn source(&self, table: &str, packs: bool) -> Value {
+        let mut source = prepare(&self.broker, &self.database, table, 1).await;
+        source["config"]["pack_changes"] = json!(packs);
+        source
+    }
+
+    fn worker(&self, source: &Value, sinks: &Value) -> Worker {
+        let broker = json!({ "bootstrap_servers": [self.proxy.address] });
+        let config = json!({ "broker": broker, "sources": { "in": source }, "sinks": sinks });
+        Worker::start(&self.broker, config)
+    }
+
+    /// A worker that has made its first copy.
+    async fn streaming(&self, source: &Value, sinks: &Value) -> Worker {
+        let worker = self.worker(source, sinks);
+        self.database.published().await;
+        worker
+    }
+
+    /// Stops a worker, and returns its peak memory.
+    async fn finish(&self, mut worker: Worker, table: &str) -> u64 {
+        let peak_mib = worker.process.peak_mib();
+        assert_eq!(worker.process.terminate().await, Some(0));
+        let is_free = "NOT bool_or(active) FROM pg_replication_slots";
+        self.database.wait_for(is_free).await;
+        self.database.sql(&format!(
+            "SELECT pg_drop_replication_slot('{table}'); DROP TABLE {table}"
+        ));
+        peak_mib
+    }
+
+    /// The rate from a worker's start until the broker has acknowledged all rows, and the peak memory.
+    async fn rate(&self, table: &str, is_copy: bool, packs: bool, rows: u32) -> (f64, u64) {
+        let (source, sinks) = (self.source(table, packs).await, json!({}));
+        if !is_copy {
+            let mut first = self.streaming(&source, &sinks).await;
+            assert_eq!(first.process.terminate().await, Some(0));
+        }
+        insert(&self.database, table, rows);
+        let (started, before) = (Instant::now(), self.broker.process.cpu_seconds());
+        let worker = self.worker(&source, &sinks);
+        worker.processed("in", rows.into()).await;
+        let seconds = started.elapsed().as_secs_f64();
+        println!(
+            "{table}: {rows} rows in {seconds:.2} s; CPU of the worker {:.2} s, of the broker {:.2} s",
+            worker.process.cpu_seconds(),
+            self.broker.process.cpu_seconds() - before
+        );
+        (f64::from(rows) / seconds, self.finish(worker, table).await)
+    }
+
+    /// Inserts `count` rows at each tick, until it has done so `ticks` times.
+    fn writer(&self, table: &str, count: u32, ticks: u32) -> Process {
+        let statement = format!(
+            "DO $$ DECLARE began timestamptz := clock_timestamp(); BEGIN FOR i IN 1..{ticks} LOOP
+                PERFORM pg_sleep_until(began + i * interval '{TICK_MS} ms');
+                INSERT INTO {table} (customer_id, note) SELECT n, md5(n::text) FROM generate_series(1, {count}) n;
+                COMMIT;
+            END LOOP; END $$"
+        );
+        Process::start(self.database.psql(&statement), Signal::KILL)
+    }
+
+    /// The median of the milliseconds from the commit of a lone change until a consumer has it.
+    async fn latency(&self, table: &str, packs: bool) -> f64 {
+        let source = self.source(table, packs).await;
+        let worker = self.streaming(&source, &json!({})).await;
+        let mut client = Client(TcpStream::connect(self.proxy.address).await.unwrap());
+        let (_writer, mut times, mut next) = (self.writer(table, 1, 15), Vec::new(), 0);
+        while times.len() < 15 {
+            let request = wire::consume(table, 0, next);
+            let Response::Messages { messages } = client.request(&request).await else {
+                panic!("cannot read {table}")
+            };
+            for change in messages.into_iter().flat_map(unpack) {
+                next = change.offset + 1;
+                let event: Value = serde_json::from_slice(&change.value).unwrap();
+                let committed: DateTime<Utc> =
+                    event["timestamp"].as_str().unwrap().parse().unwrap();
+                times.push((Utc::now() - committed).as_seconds_f64() * 1000.0);
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        self.finish(worker, table).await;
+        median(times)
+    }
+
+    /// Writes at `rate` for `seconds`, beside a backup. Returns the most rows that were in the table but
+    /// not in the lake, for each third of that time, and the peak memory.
+    async fn backlog(&self, rate: u32, seconds: u32) -> ([u64; 3], u64) {
+        let (lake, archive, table) = (Lake::start().await, Archive::new(), "lake");
+        let (mut source, mut sink) = (self.source(table, true).await, lake.sink(table));
+        source["config"]["include_types"] = json!(true);
+        sink["config"]["flush_interval_secs"] = json!(1);
+        let worker = self.streaming(&source, &json!({ "out": sink })).await;
+        let mut backup = archive.follow_at(self.proxy.address);
+        let (count, ticks) = (rate * TICK_MS / 1000, seconds * 1000 / TICK_MS);
+        let (_writer, started) = (self.writer(table, count, ticks), Instant::now());
+        let mut most = [0; 3];
+        while let Some(most) = most.get_mut(third(started, seconds)) {
+            let due = (started.elapsed() * rate).as_secs();
+            let stored = worker.reports("out", |_| true).await["events_processed"].as_u64();
+            *most = due.saturating_sub(stored.unwrap()).max(*most);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        worker.processed("out", (count * ticks).into()).await;
+        backup.assert_running();
+        (most, self.finish(worker, table).await)
+    }
+}
+
+fn third(started: Instant, seconds: u32) -> usize {
+    usize::try_from((started.elapsed() * 3 / seconds).as_secs()).unwrap()
+}
+
 mod long {
     use super::*;
+
+    #[tokio::test]
+    async fn a_packing_source_is_many_times_as_fast_in_the_same_order() {
+        let broker = Broker::start_on_disk().await;
+        let site = Site {
+            proxy: Proxy::start(env!("CARGO_BIN_EXE_rivven-worker"), &broker, &[]).await,
+            broker,
+            database: Postgres::start("").await,
+        };
+        let is_full = std::env::var_os("RIVVEN_BENCHMARK").is_some();
+        let (pairs, rows) = if is_full {
+            (5, rows_or(200_000))
+        } else {
+            (1, 2000)
+        };
+        let mut lines = vec![
+            "| Work | Without | With `pack_changes` | Ratio | Peak memory | With ten times the rows |".to_owned(),
+            "|---|---|---|---|---|---|".to_owned(),
+        ];
+        let (mut holds, mut ordered) = (true, 0.0);
+        // Without packs, a run has fewer rows, so that it takes about as long.
+        for (name, is_copy, share, target) in [("stream", false, 100, 45.0), ("copy", true, 8, 5.0)]
+        {
+            let (mut results, mut peak_mib) = (Vec::new(), 0);
+            for pair in 0..pairs {
+                let few = (rows / share).next_multiple_of(100);
+                let (plain, _) = site
+                    .rate(&format!("{name}{pair}"), is_copy, false, few)
+                    .await;
+                let (packed, mib) = site
+                    .rate(&format!("{name}{pair}p"), is_copy, true, rows)
+                    .await;
+                results.push([plain, packed, packed / plain]);
+                peak_mib = peak_mib.max(mib);
+            }
+            let (_, large_mib) = site.rate(name, is_copy, true, rows * 10).await;
+            let [plain, packed, ratio] =
+                [0, 1, 2].map(|at| median(results.iter().map(|it| it[at])));
+            holds &= ratio >= target && peak_mib.max(large_mib) < MAX_PACKING_MIB;
+            ordered = if is_copy { ordered } else { plain };
+            lines.push(format!("| {name} | {plain:.0}/s | {packed:.0}/s | {ratio:.1} | {peak_mib} MiB | {large_mib} MiB |"));
+        }
+        let mut times = Vec::new();
+        for pair in 0..pairs {
+            let plain = site.latency(&format!("lone{pair}"), false).await;
+            let packed = site.latency(&format!("lone{pair}p"), true).await;
+            times.push([plain, packed, packed / plain]);
+        }
+        let [plain, packed, ratio] = [0, 1, 2].map(|at| median(times.iter().map(|it| it[at])));
+        holds &= ratio < 1.5;
+        lines.push(format!(
+            "| a lone change | {plain:.1} ms | {packed:.1} ms | {ratio:.2} | | |"
+        ));
+        println!("\n{}", lines.join("\n"));
+
+        let rate: u32 = format!("{:.0}0", ordered * 2.0).parse().unwrap();
+        let (rate, seconds) = if is_full { (rate, 45) } else { (100, 3) };
+        let (most, peak_mib) = site.backlog(rate, seconds).await;
+        println!(
+            "{rate} rows a second for {seconds} s: the lake lacks at most {most:?} rows in each third; peak memory {peak_mib} MiB"
+        );
+        // A batch waits for up to a second.
+        holds &= most[2] <= most[0] + u64::from(rate) && peak_mib < MAX_PACKING_MIB;
+        assert!(holds || !is_full, "a target of worker-speed.md is missed");
+    }
 
     #[tokio::test]
     async fn sources_publish_about_as_fast_as_plain_broker_connections() {

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use super::bulk::{self, Operation, Outcome};
 use super::cluster::Cluster;
 use super::index::Template;
+use crate::pack::Id;
 use crate::sink::destination::Batch;
 use crate::sink::envelope;
 
@@ -103,5 +104,9 @@ pub(super) fn create(
     }
     // The ID is the same on a retry. The timestamp distinguishes records whose offset was reused.
     let id = format!("{topic}+{partition}+{}+{}", record.offset, record.timestamp);
+    let id = match Id::of(record).index {
+        Some(index) => format!("{id}+{index}"),
+        None => id,
+    };
     Ok(Operation::create(index, id, source))
 }

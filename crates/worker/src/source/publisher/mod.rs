@@ -23,12 +23,16 @@ use self::recovery::Recovery;
 use super::marks::{Check, Marks};
 use crate::broker::{Broker, Partition, check_topic_name};
 use crate::connector::Context;
+use crate::pack;
 
 /// Less than the largest record, so that only one of those is in memory.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The buffer grows with the requests in flight, so that a flush takes about a second at any rate.
 const BUFFER_RECORDS: usize = 500;
 const RECORDS_PER_REQUEST: usize = 128;
+/// With packs the buffer takes so many times the records, so that a full request waits behind each one.
+const PACKED_BUFFER: usize = 8;
+const COMPACTED: &str = "TopicCompacted";
 /// With fewer records than this, sending waits for a flush, so that records share requests.
 const LINGER_RECORDS: usize = 100;
 const LINGER_BYTES: usize = 256 << 10;
@@ -55,6 +59,10 @@ pub(crate) enum Order {
     /// Records may arrive in any order.
     #[serde(skip)]
     Any,
+    /// Like [`Self::Partition`], with many changes in a record. That is faster than any other order, so
+    /// it also applies to copies.
+    #[serde(skip)]
+    Packed,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -115,6 +123,7 @@ impl Publisher {
             flushed_at: Instant::now(),
             marks: None,
         };
+        context.status.set_warning(COMPACTED, None);
         publisher.partitions(&target.topic).await?;
         publisher.pool.broker.lock().await.stop_retrying();
         Ok(publisher)
@@ -164,7 +173,9 @@ impl Publisher {
 
     /// Sets the order for the next records. If it changes, they wait for all earlier records.
     pub(crate) fn set_order(&mut self, order: Order) {
-        self.is_at_barrier |= std::mem::replace(&mut self.order, order) != order;
+        if self.order != Order::Packed {
+            self.is_at_barrier |= std::mem::replace(&mut self.order, order) != order;
+        }
     }
 
     /// Makes the next [`Self::flush`] report the time since `logged_at` as the lag.
@@ -188,7 +199,7 @@ impl Publisher {
             Route::Hash(hash) => {
                 let index = usize::try_from(hash % partitions.len() as u64)?;
                 let chain = match self.order {
-                    Order::Partition => Some(0),
+                    Order::Partition | Order::Packed => Some(0),
                     Order::Row => Some(hash),
                     Order::Any => None,
                 };
@@ -208,7 +219,7 @@ impl Publisher {
                 longest = state.queue.push(partition, chain, record);
             }
             // A row that changes all the time must not fill a buffer that is meant for many connections.
-            self.is_at_barrier |= longest >= MAX_CHAIN;
+            self.is_at_barrier |= longest >= MAX_CHAIN && self.order != Order::Packed;
             state.is_sending |=
                 state.queue.waiting >= LINGER_RECORDS || state.queue.bytes >= LINGER_BYTES;
             if !state.is_saturated {
@@ -276,6 +287,9 @@ impl Publisher {
     /// Prepares the first record of a topic, and returns its partitions.
     async fn begin(&mut self, topic: &str) -> Result<Arc<[Partition]>> {
         let count = self.partitions(topic).await?;
+        if self.order == Order::Packed {
+            self.allow_packs(topic).await?;
+        }
         if let Some(marks) = &self.marks {
             self.recovery
                 .outwait_earlier_run(&self.pool, marks, topic, count)
@@ -288,6 +302,24 @@ impl Publisher {
         let partitions: Arc<[_]> = (0..count).map(partition).collect();
         self.used.insert(topic.to_owned(), partitions.clone());
         Ok(partitions)
+    }
+
+    async fn allow_packs(&self, topic: &str) -> Result<()> {
+        let settings = self.pool.broker.lock().await.settings(topic).await?;
+        let policy = settings.get("cleanup.policy");
+        // Compaction goes by the keys of records, and cannot see those in a pack.
+        if policy.is_some_and(|it| it.contains("compact")) {
+            let message = format!(
+                "the topic {topic} is compacted, so it gets single changes, which is slow: turn pack_changes off, or end the compaction and restart the worker"
+            );
+            self.context.status.set_warning(COMPACTED, Some(&message));
+        } else {
+            let limit = settings.get("max.message.bytes");
+            let limit = limit.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX);
+            let limits = &mut self.pool.lock().pack_bytes;
+            limits.insert(topic.to_owned(), limit.min(pack::MAX_BYTES));
+        }
+        Ok(())
     }
 
     async fn partitions(&mut self, topic: &str) -> Result<u32> {
@@ -344,7 +376,10 @@ fn should_refill(state: &State) -> bool {
 }
 
 fn is_below_percent(state: &State, percent: usize) -> bool {
-    let records = BUFFER_RECORDS.max(RECORDS_PER_REQUEST * state.in_flight);
+    let mut records = BUFFER_RECORDS.max(RECORDS_PER_REQUEST * state.in_flight);
+    if !state.pack_bytes.is_empty() {
+        records *= PACKED_BUFFER;
+    }
     state.queue.records < records * percent / 100
         && state.queue.bytes < BUFFER_BYTES * percent / 100
 }

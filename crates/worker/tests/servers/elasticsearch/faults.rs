@@ -4,11 +4,13 @@ use rivven_protocol::{BatchRecord, Request};
 use serde_json::{Value, json};
 
 use super::Servers;
+use crate::support::packs::pack;
 use crate::support::stand_in::{serve, status};
 use crate::support::worker::Worker;
 
 pub(super) async fn all(servers: &Servers) {
     bad_records_become_dead_letters(servers).await;
+    each_change_of_a_pack_is_a_document(servers).await;
     a_large_request_is_halved(servers).await;
     a_data_stream_is_written(servers).await;
     a_faulty_index_is_waited_for(servers).await;
@@ -39,6 +41,14 @@ async fn bad_records_become_dead_letters(servers: &Servers) {
     servers.deliver(&sink).await;
     assert_eq!(servers.dead("bad").await, [1, 2, 1, 2]);
     assert!(servers.documents("bad").await == documents);
+}
+
+async fn each_change_of_a_pack_is_a_document(servers: &Servers) {
+    let values = [json!({ "a": 1 }), json!([1]), json!({ "a": 2 })];
+    servers.broker.publish("packed", 0, [pack(values)]).await;
+    servers.deliver(&servers.sink("packed", "packed")).await;
+    assert_eq!(servers.dead("packed").await, [0]);
+    assert_eq!(servers.documents("packed").await.len(), 2);
 }
 
 async fn a_large_request_is_halved(servers: &Servers) {

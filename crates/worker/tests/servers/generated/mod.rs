@@ -25,6 +25,7 @@ pub(crate) use self::replay::replay;
 use self::settings::{Settings, TOPICS};
 pub(crate) use self::table::Engine;
 use self::table::{Table, pick};
+use crate::support::backup::Archive;
 use crate::support::broker::Broker;
 use crate::support::lake::{Lake, Readers};
 use crate::support::relay::Service;
@@ -175,6 +176,7 @@ impl Run {
             let writes = self.transactions(6);
             self.write(&writes).await;
         }
+        self.rebuild().await;
         // At rest, so that no other reason for a copy hides a change that the source has missed.
         self.check().await;
         for index in 0..TABLES {
@@ -186,6 +188,20 @@ impl Run {
             self.check().await;
         }
         self.verify_while_writing().await;
+    }
+
+    /// Takes the broker back to a backup. The source publishes the rest again, in the other form.
+    async fn rebuild(&mut self) {
+        let (archive, writes) = (Archive::new(), self.transactions(8));
+        archive.create(&self.broker);
+        self.write(&writes).await;
+        self.worker.exec(&["verify", "in", &self.stream(0)]).await;
+        self.worker.process.kill();
+        archive.rebuild(&mut self.broker).await;
+        self.settings.packs ^= true;
+        println!("rebuild; with packs: {}", self.settings.packs);
+        let edit = json!({ "pack_changes": self.settings.packs });
+        self.worker.edit(&edit);
     }
 
     /// Edits the settings while the application writes, and perhaps takes that back.
@@ -205,6 +221,7 @@ impl Run {
 
     /// Stops or kills the worker, and starts it with the present settings.
     async fn restart(&mut self) {
+        self.settings.packs = self.rng.bool();
         let config = self
             .settings
             .config(self.tables[0].engine, self.database.schema());

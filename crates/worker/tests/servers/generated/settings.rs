@@ -33,6 +33,7 @@ pub(crate) struct Settings {
     include_types: bool,
     may_copy: bool,
     server_id: u32,
+    pub(crate) packs: bool,
 }
 
 impl Settings {
@@ -49,6 +50,7 @@ impl Settings {
             include_types: true,
             may_copy: true,
             server_id: 1001,
+            packs: false,
         }
     }
 
@@ -108,6 +110,7 @@ impl Settings {
         let mode = if self.may_copy { "initial" } else { "never" };
         let mut config =
             json!({ "include_types": self.include_types, "snapshot": { "mode": mode } });
+        config["pack_changes"] = json!(self.packs);
         let tables = selected.map(entry).collect();
         if engine == Engine::Postgres {
             config["tables"] = tables;

@@ -56,11 +56,8 @@ mod long {
         cdc.database.published().await;
         cdc.database
             .sql("INSERT INTO t SELECT generate_series(2, 200000)");
-        assert!(
-            warns(&worker, "SlowOrdering")
-                .await
-                .contains("`ordering: row`")
-        );
+        let advice = warns(&worker, "SlowOrdering").await;
+        assert!(advice.contains("`pack_changes: true`") && advice.contains("`ordering: row`"));
     }
 
     #[tokio::test]

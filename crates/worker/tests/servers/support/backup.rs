@@ -13,7 +13,8 @@ use super::process::{Process, data_directory, output};
 pub(crate) struct Archive(TempDir);
 
 pub(crate) fn program() -> Command {
-    let path = Path::new(env!("CARGO_BIN_EXE_rivven-worker")).with_file_name("rivven-backup");
+    let built = Path::new(env!("CARGO_BIN_EXE_rivven-worker")).with_file_name("rivven-backup");
+    let path = std::env::var_os("RIVVEN_BACKUP").map_or(built, Into::into);
     assert!(
         path.exists(),
         "{} is missing: run cargo build -p rivven-backup",
@@ -45,7 +46,11 @@ impl Archive {
     }
 
     pub(crate) fn follow(&self, broker: &Broker) -> Process {
-        let mut command = self.saving("follow", broker.address);
+        self.follow_at(broker.address)
+    }
+
+    pub(crate) fn follow_at(&self, address: SocketAddr) -> Process {
+        let mut command = self.saving("follow", address);
         command.args(["--interval-seconds", "1"]);
         Process::start(command, Signal::KILL)
     }

@@ -162,6 +162,12 @@ impl Broker {
     }
 
     pub(crate) async fn records(&self, topic: &str) -> Vec<MessageData> {
+        let stored = self.stored(topic).await.into_iter();
+        stored.flat_map(super::packs::unpack).collect()
+    }
+
+    /// Unlike [`Self::records`], it leaves packs as they are.
+    pub(crate) async fn stored(&self, topic: &str) -> Vec<MessageData> {
         let (mut client, mut records) = (self.connect().await, Vec::new());
         for partition in 0..self.partitions(topic).await {
             client

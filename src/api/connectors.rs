@@ -392,4 +392,23 @@ impl SourceConnector {
             _ => &self.tables,
         }
     }
+
+    /// The names and patterns of the topics that the spec lets the source write to.
+    pub(crate) fn destinations(&self) -> Vec<String> {
+        let free = ["tables", "include_tables"].iter();
+        let free = free.filter_map(|key| self.config.get(*key)?.as_array());
+        let free = free.flatten().map(|table| table["topic"].as_str());
+        let typed = self.captured_tables().iter().map(|it| it.topic.as_deref());
+        let routing = self.config.get("topic_routing").and_then(Value::as_str);
+        let all = [Some(&*self.topic), self.topic_routing.as_deref(), routing];
+        let pattern = |name: &str| {
+            let placeholders = ["{database}", "{schema}", "{table}"].iter();
+            placeholders.fold(name.to_owned(), |name, it| name.replace(it, "*"))
+        };
+        free.chain(typed)
+            .chain(all)
+            .flatten()
+            .map(pattern)
+            .collect()
+    }
 }

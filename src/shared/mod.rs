@@ -14,6 +14,7 @@ pub(crate) mod cluster_client;
 pub(crate) mod cluster_ref;
 pub(crate) mod credentials;
 pub(crate) mod last_backup;
+pub(crate) mod packs;
 pub(crate) mod pod_check;
 pub(crate) mod rebuild;
 pub(crate) mod retention;

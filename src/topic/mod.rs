@@ -3,6 +3,7 @@
 pub(crate) mod execute;
 mod ignored;
 pub(crate) mod observe;
+mod packs;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};

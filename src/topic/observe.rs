@@ -54,7 +54,7 @@ pub(crate) async fn observe_topic(
     topic: &RivvenTopic,
     recorded: Option<rivven_fsm::Phase>,
 ) -> TopicView {
-    let (requested, older) = (topic.requested(), older_duplicate(&observer.caches, topic));
+    let (mut requested, older) = (topic.requested(), older_duplicate(&observer.caches, topic));
     let reference = &topic.spec.cluster_ref;
     let namespace = topic.namespace().unwrap_or_default();
     let (cluster_ns, cluster_name) = reference.target(&namespace);
@@ -62,6 +62,8 @@ pub(crate) async fn observe_topic(
         Some(_) => fsm::Cluster::NotAllowed,
         None => resolve_cluster(&observer.caches, &namespace, reference),
     };
+    let problem = super::packs::problem(&observer.caches, topic);
+    requested.problems.extend(problem);
     let ready = ready_cluster(observer, cluster_ns, cluster_name, &cluster).await;
     let is_valid = requested.problems.is_empty() && older.is_none();
     let (reported, state) = match &ready {

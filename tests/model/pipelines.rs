@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::connects::CONNECTS;
-use crate::support::{World, connect, one_of_each};
+use crate::support::{TOPICS, World, connect, one_of_each, topic_of_x};
 
 const CHECKPOINT: &str = "rivven-connect-state.db.1";
 /// 2001-09-09T01:46:40Z
@@ -89,6 +89,43 @@ async fn a_second_source_on_a_replication_slot_is_refused_and_the_first_keeps_ru
 #[cfg(feature = "long")]
 mod long {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn packs_refuse_compaction_and_other_workers_until_the_setting_is_removed() {
+        let (world, mut spec) = (one_of_each().await, postgres("shop"));
+        let compacted = json!({ "config": { "cleanupPolicy": "compact" } });
+        world
+            .apply_and_settle(topic_of_x("t.first", &compacted))
+            .await;
+        spec["sources"][0]["topicRouting"] = json!("t.{table}");
+        spec["sources"][0]["config"]["pack_changes"] = json!(true);
+        spec["sinks"] = json!([sink("latest", "t")]);
+        apply(&world, spec.clone()).await;
+        world.apply(topic_of_x("t.later", &compacted));
+        let mut other = connect(&json!({ "sinks": [sink("earliest", "t")] }));
+        other["metadata"]["name"] = json!("other");
+        world.apply(other);
+        for setting in [Some(true), Some(false), None] {
+            let config = spec["sources"][0]["config"].as_object_mut().unwrap();
+            config.remove("pack_changes");
+            config.extend(setting.map(|it| ("pack_changes".to_owned(), json!(it))));
+            apply(&world, spec.clone()).await;
+            world.pass(400).await;
+            let own = &world.status(CONNECTS, "p")["connectors"];
+            assert_eq!([0, 1].map(|n| &own[n]["state"]), ["Running"; 2]);
+            assert_eq!(world.phase(TOPICS, "t.first"), "Ready");
+            let sink = &world.status(CONNECTS, "other")["connectors"][0];
+            for status in [sink, &world.status(TOPICS, "t.later")] {
+                let is_refused = status["message"].to_string().contains("pack_changes");
+                assert_eq!(is_refused, setting.is_some(), "{status}");
+            }
+            assert_eq!(sink["state"] == "Running", setting.is_none());
+            assert_eq!(
+                world.fleet.topics().contains_key("t.later"),
+                setting.is_none()
+            );
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn sink_starting_at_latest_gets_all_records_of_a_topic_that_matches_later() {

@@ -17,7 +17,9 @@ use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::connect::render::image::is_shipped;
 use crate::connect::render::translate::{self, Translated};
 use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
+use crate::shared::packs;
 
 /// Returns the worker configuration of the connectors that can run. Records in the view why the
 /// others cannot, the topics that sinks read, and the topics to create.
@@ -53,7 +55,7 @@ pub(super) async fn translate_connectors(
             .any(|w| w.completed && w.id == *id)
     };
     let (translated, refused) = translate_each(
-        connect,
+        (caches, connect),
         (&rules, matched),
         forbidden,
         secrets,
@@ -88,7 +90,7 @@ pub(super) async fn translate_connectors(
 
 /// Translates or refuses each enabled connector that has not completed.
 async fn translate_each(
-    connect: &RivvenConnect,
+    (caches, connect): (&Caches, &RivvenConnect),
     (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
     forbidden: &BTreeMap<Connector, Cause>,
     secrets: &Secrets,
@@ -136,6 +138,14 @@ async fn translate_each(
         let read = reads
             .entry(sink_id(sink))
             .or_insert(read_by(sink, rules, matched)?);
+        let cluster = spec.cluster_ref.target(ObjectKey::of(connect).namespace);
+        if !is_shipped(&spec.image)
+            && let Some(why) = read
+                .iter()
+                .find_map(|it| packs::in_topic(caches, cluster, it))
+        {
+            return Err(translate::cannot_unpack(&why));
+        }
         translate::sink(
             sink,
             &spec.image,

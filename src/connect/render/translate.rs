@@ -150,6 +150,9 @@ pub fn source(
             "tables: {key} in config or in the Secret would replace columns and columnMasks; remove it there"
         )));
     }
+    if config.at(&["pack_changes"]).is_some() {
+        check_packing(source, image)?;
+    }
     let ends = is_finite(source, &config);
     // `rivven-worker` takes the other settings from a connection URL.
     if !(cdc && is_shipped(image) && has_url(source, secret)) {
@@ -176,6 +179,26 @@ pub fn source(
         variables,
         ends,
     })
+}
+
+fn check_packing(source: &SourceConnector, image: &str) -> Result<(), Cause> {
+    if !is_shipped(image) {
+        return Err(refusal(format!(
+            "pack_changes: this worker is not known to pack; {USE_SHIPPED}, or remove the setting"
+        )));
+    }
+    // The operator looks for the setting in the spec when it checks other objects.
+    if !source.config.contains_key("pack_changes") {
+        return Err(refusal("pack_changes: move it from the Secret to config"));
+    }
+    Ok(())
+}
+
+/// Refuses a sink whose worker would deliver a pack as one change. `why` names the topic that has packs.
+pub(crate) fn cannot_unpack(why: &str) -> Cause {
+    refusal(format!(
+        "{why}, and this worker cannot unpack them; {USE_SHIPPED}"
+    ))
 }
 
 /// Translates a sink that reads `topics` into worker configuration.

@@ -57,7 +57,7 @@ impl Cursor {
     /// The next `count` records that were fetched ahead, if there are so many.
     fn take_ahead(&mut self, count: usize) -> Option<Batch> {
         self.ahead.get(count.checked_sub(1)?)?;
-        let (start, records) = (self.next, Vec::from_iter(self.ahead.drain(..count)));
+        let (start, records): (_, Vec<_>) = (self.next, self.ahead.drain(..count).collect());
         self.stop_after(records.last()?);
         Some(Batch {
             partition: self.partition.clone(),

@@ -80,6 +80,7 @@ pub(crate) enum Fit {
     StartingOver,
 }
 
+#[allow(clippy::large_enum_variant, reason = "there is one at each start")]
 pub(crate) enum Start<T> {
     Resume(Checkpoint<T>),
     Anew(Generation),
@@ -132,6 +133,7 @@ pub(crate) enum Traces {
     Certain,
 }
 
+#[allow(clippy::large_enum_variant, reason = "there is one at each start")]
 enum Found<T> {
     Usable(Checkpoint<T>),
     Nothing,

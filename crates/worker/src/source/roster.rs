@@ -178,6 +178,10 @@ impl<'a> Roster<'a> {
     }
 
     /// Changes the state of a table, and tells the user what they must know of that.
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "callers make it for this call"
+    )]
     pub(crate) fn apply(&mut self, table: &str, event: Event) {
         let old = self.state(table).clone();
         let new = old.clone().next(event.clone(), self.may_copy());

@@ -217,7 +217,7 @@ impl Selection {
     /// Changes when other tables are selected. `schemas` are those that the source captures as a whole.
     pub(crate) fn fingerprint(&self, schemas: &[String]) -> u32 {
         let names = |rules: &[Rule]| rules.iter().map(Rule::name).collect::<BTreeSet<_>>();
-        let schemas = BTreeSet::from_iter(schemas.iter().filter(|_| self.rules.is_empty()));
+        let schemas: BTreeSet<_> = schemas.iter().filter(|_| self.rules.is_empty()).collect();
         let all = json!([names(&self.rules), names(&self.excluded), schemas]);
         crc32fast::hash(all.to_string().as_bytes())
     }

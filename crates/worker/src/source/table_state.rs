@@ -121,9 +121,8 @@ impl TableState {
         let (is_copied, repair) = (self.is_copied(), self.doubt().map(|doubt| doubt.repair));
         let invalidated = |cause: &str| Event::Invalidated(cause.to_owned());
         match (self, event) {
-            (_, Event::Concealed) => Hidden,
             (state, Event::Requested) => state.restart(true),
-            (Hidden, _) => Hidden,
+            (Hidden, _) | (_, Event::Concealed) => Hidden,
 
             (state @ (Uncopied | Stale { .. }), Event::Found) if may_copy && !is_copied => {
                 state.restart(false)

@@ -46,6 +46,7 @@ fn events() -> Vec<Event> {
 
 /// What is true of the records, whatever the state says.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Truth {
     is_wrong: bool,
     has_lasting_cause: bool,
@@ -64,7 +65,7 @@ impl Truth {
             }
             Event::CopyEnded(_) if !self.has_begun => return None,
             Event::CopyEnded(_) => {
-                (self.is_wrong, self.has_begun) = (!self.is_being_repaired, false)
+                (self.is_wrong, self.has_begun) = (!self.is_being_repaired, false);
             }
             Event::CopyBegan => {
                 (self.is_wrong, self.has_begun) = (true, true);
@@ -81,11 +82,11 @@ impl Truth {
                 (self.is_wrong, self.is_being_repaired) = (true, false);
             }
             Event::Matched if !self.has_lasting_cause => {
-                (self.is_wrong, self.is_being_repaired) = (false, true)
+                (self.is_wrong, self.is_being_repaired) = (false, true);
             }
             // The source finds a lasting cause again after the table is revealed.
             _ if *state == TableState::Hidden || matches!(event, Event::Concealed) => {
-                self = Self::default()
+                self = Self::default();
             }
             _ => {}
         }

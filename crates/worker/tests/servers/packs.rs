@@ -86,12 +86,12 @@ async fn packs_hold_the_changes_of_a_plain_topic_in_their_partitions_and_order()
     let lone = |it: &MessageData| it.key.as_deref() == Some(br#"["public.t",["0"]]"#);
     assert!(packed.iter().any(lone));
     let content = |it: MessageData| (it.partition, it.key, it.value);
-    let expected = Vec::from_iter(plain.iter().cloned().map(content));
+    let expected: Vec<_> = plain.iter().cloned().map(content).collect();
     for found in [
         broker.records("packed").await,
         broker.stored("compacted").await,
     ] {
-        assert_eq!(Vec::from_iter(found.into_iter().map(content)), expected);
+        assert_eq!(found.into_iter().map(content).collect::<Vec<_>>(), expected);
     }
     let pair = |it: &MessageData| json!([it.key.as_deref().map(parse), parse(&it.value)]);
     assert_eq!(consume(&packed), plain.iter().map(pair).collect::<Value>());
@@ -134,7 +134,12 @@ async fn a_sink_delivers_limits_and_rejects_the_changes_of_a_pack_one_by_one() {
         delivered.extend(batch);
     }
     assert_eq!(delivered.pop().unwrap()["data"], parse(damaged.as_bytes()));
-    let all = |path| Value::from_iter(delivered.iter().map(|it| it.pointer(path).cloned()));
+    let all = |path| -> Value {
+        delivered
+            .iter()
+            .map(|it| it.pointer(path).cloned())
+            .collect()
+    };
     assert_eq!(all("/data/n"), json!([0, 1, 2, 3, 1, 2, 3, 4, 6, 7]));
     assert_eq!(
         all("/metadata/index"),
@@ -163,7 +168,7 @@ async fn objects_that_share_a_pack_have_each_change_once() {
     broker.drained("g", "t").await;
     let query = "SELECT list((value->>'n')::INT ORDER BY (value->>'n')::INT),
         count(DISTINCT (\"offset\", headers)) FROM 'g/t/*.parquet'";
-    let expected = json!([Vec::from_iter(0..13), 13]);
+    let expected = json!([(0..13).collect::<Vec<_>>(), 13]);
     assert_eq!(minio.query(query).await, [expected]);
 }
 

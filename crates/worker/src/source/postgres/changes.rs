@@ -358,14 +358,14 @@ impl Changes {
         let origin = &mut transaction.origin;
         origin.awaits_copy = table.marks_copies() && tables.roster.awaits_copy(name);
         tables.progress.current.note_change(name);
-        let published = table.publish(change, origin, publisher).await;
-        published.or_else(|error| tables.roster.skip(name, error))?;
+        let result = table.publish(change, origin, publisher).await;
+        result.or_else(|error| tables.roster.skip(name, error))?;
         match successor {
             Some(Some(row)) => {
-                let published = table
+                let result = table
                     .publish(Change::Insert(cells(&row)?), origin, publisher)
                     .await;
-                published.or_else(|error| tables.roster.skip(name, error))?;
+                result.or_else(|error| tables.roster.skip(name, error))?;
             }
             // Repeated changes must get the same numbers, whatever the table holds by then.
             Some(None) => origin.sequence += 1,

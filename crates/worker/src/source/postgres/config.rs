@@ -9,6 +9,7 @@ use crate::tls::Tls;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools, reason = "they are settings")]
 pub(crate) struct Config {
     pub(crate) host: String,
     port: Option<u16>,

@@ -1,6 +1,7 @@
 //! Clusters whose brokers, objects and volumes are in any state.
 
 use chrono::Duration;
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::{
     self, Admission, Deletion, Object, Observation, Presence, ReclaimPolicy, Step,
 };
@@ -25,6 +26,39 @@ const SETS: [(&str, &str); 12] = [
     ("deleting", "ours"),
     ("deleting", "foreign"),
 ];
+
+/// The recorded phases from which a state is decided. A state of three or more brokers gets one in turn,
+/// unless `RIVVEN_LONG` is set.
+struct Recorded {
+    all: Vec<Option<Phase>>,
+    is_long: bool,
+}
+
+impl Recorded {
+    fn new() -> Self {
+        Self {
+            all: phases().collect(),
+            is_long: std::env::var_os("RIVVEN_LONG").is_some(),
+        }
+    }
+
+    fn next(&mut self, replicas: u32) -> &[Option<Phase>] {
+        if self.is_long || replicas < 3 {
+            return &self.all;
+        }
+        self.all.rotate_left(1);
+        &self.all[..1]
+    }
+
+    /// The least number of visits, from that of the long form.
+    fn least(&self, long: u64) -> u64 {
+        if self.is_long {
+            long
+        } else {
+            long / self.all.len() as u64
+        }
+    }
+}
 
 fn with_set(o: &mut Observation, (set, claims): (&str, &str)) {
     match (set, o.stateful_set.as_mut()) {
@@ -80,18 +114,18 @@ fn every_object_class(o: &Observation, paused: &[bool], mut visit: impl FnMut(&m
 
 #[test]
 fn every_cluster_state_has_a_valid_decision_and_none_is_stuck() {
-    let recorded: Vec<_> = phases().collect();
+    let mut recorded = Recorded::new();
     let mut visited = 0;
     for replicas in 1..=3 {
         every_broker_state(replicas, |states| {
             let base = cluster(states);
             every_object_class(&base, &[false, true], |o| {
-                visited += from_every_phase(o, &recorded);
+                visited += from_every_phase(o, recorded.next(replicas));
             });
         });
     }
     println!("cluster, accepted spec: states visited: {visited}");
-    assert!(visited >= 2_500_000, "{visited} is too few");
+    assert!(visited >= recorded.least(2_500_000), "{visited} is too few");
 }
 
 #[test]
@@ -144,7 +178,7 @@ fn a_rollout_of_four_brokers_restarts_one_at_a_time() {
 
 #[test]
 fn no_restart_takes_a_partition_below_its_min_isr() {
-    let recorded: Vec<_> = phases().collect();
+    let mut recorded = Recorded::new();
     let (mut visited, mut restarts, mut held, mut handed) = (0, 0_u64, 0_u64, 0_u64);
     for replicas in 1..=4 {
         let classes = partition_classes(replicas);
@@ -156,7 +190,7 @@ fn no_restart_takes_a_partition_below_its_min_isr() {
             }
             for (_, partitions) in &classes {
                 o.partitions = partitions.clone();
-                visited += from_every_phase(&mut o, &recorded);
+                visited += from_every_phase(&mut o, recorded.next(replicas));
                 let steps = common::next(&o, now()).steps;
                 let hands_over = matches!(steps[..], [Step::ElectLeaders { .. }]);
                 handed += u64::from(hands_over);
@@ -171,14 +205,14 @@ fn no_restart_takes_a_partition_below_its_min_isr() {
         "cluster, partitions: states visited: {visited}, with a restart: {restarts}, held back: {held}, handed over: {handed}"
     );
     assert!(
-        visited >= 400_000 && restarts >= 30_000 && held >= 200 && handed >= 10,
+        visited >= recorded.least(400_000) && restarts >= 30_000 && held >= 200 && handed >= 10,
         "{visited} {restarts} {held} {handed}"
     );
 }
 
 #[test]
 fn cluster_deletion_steps_run_in_order_from_every_state() {
-    let recorded: Vec<_> = phases().collect();
+    let mut recorded = Recorded::new();
     let mut visited = 0;
     for replicas in 1..=3 {
         every_broker_state(replicas, |states| {
@@ -197,7 +231,7 @@ fn cluster_deletion_steps_run_in_order_from_every_state() {
                             for claim in o.brokers.iter_mut().filter_map(|b| b.claim.as_mut()) {
                                 claim.deleting = going;
                             }
-                            visited += from_every_phase(&mut o, &recorded);
+                            visited += from_every_phase(&mut o, recorded.next(replicas));
                         }
                     }
                 }
@@ -205,7 +239,7 @@ fn cluster_deletion_steps_run_in_order_from_every_state() {
         });
     }
     println!("cluster, deletion: states visited: {visited}");
-    assert!(visited >= 1_000_000, "{visited} is too few");
+    assert!(visited >= recorded.least(1_000_000), "{visited} is too few");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kube::client::Body;
 use rivven_sim::{Behaviour, Sim};
+use rivven_test_support::certificates::Ca;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -201,11 +202,13 @@ impl Terminal {
         let server = reported.recv().unwrap();
         let config = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: test\n\
-             clusters: [{{ name: model, cluster: {{ server: 'http://{server}' }} }}]\nusers: [{{ name: me, user: {{}} }}]\n\
+             clusters: [{{ name: model, cluster: {{ server: 'http://{server}', certificate-authority: ca.crt }} }}]\nusers: [{{ name: me, user: {{}} }}]\n\
              contexts:\n- {{ name: test, context: {{ cluster: model, user: me }} }}\n\
              - {{ name: elsewhere, context: {{ cluster: model, user: me, namespace: elsewhere }} }}\n",
         );
         std::fs::write(home.path().join("config"), config).unwrap();
+        // Otherwise each run of the plugin parses the system's CAs, which takes longer than its work.
+        std::fs::write(home.path().join("ca.crt"), Ca::new("model").pem()).unwrap();
         Self {
             home,
             server,

@@ -1,6 +1,7 @@
 //! Workarounds for faults of `rivvend` 0.0.22. Each module names its fault and the bound of its state.
 //! None keeps a record. `tests/conformance` shows which of the faults a broker has.
 
+mod clock;
 mod gaps;
 mod groups;
 mod idempotence;

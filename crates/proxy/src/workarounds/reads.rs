@@ -231,7 +231,7 @@ impl Reading<'_> {
         let (unsynced, partition) = (&self.reads.unsynced, &self.fetch.partition);
         let frame = self.broker.frames.take().await?;
         let newest = records::newest(&frame)?;
-        let synced = unsynced.wait(partition, first..=newest.offset, self.broker);
+        let synced = unsynced.wait(partition, first, &newest, self.broker);
         let end = synced.await?;
         if self.reads_committed() {
             let committed = self.transactions.filter(partition, frame, newest.time, end);

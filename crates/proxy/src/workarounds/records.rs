@@ -5,13 +5,11 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use postcard::take_from_bytes;
 
+use super::clock::Millis;
 use crate::frames::{HEADER, LENGTH};
 
 /// Where the number of records is, after the kind of the answer.
 const COUNT: usize = HEADER + 1;
-
-/// Unix time by the clock that proxy and broker share.
-pub(super) type Millis = i64;
 
 pub(super) struct Record<'a> {
     pub(super) offset: u64,

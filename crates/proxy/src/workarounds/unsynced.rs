@@ -3,20 +3,22 @@
 //!
 //! So a page ends before the records that may not be synced. The broker syncs each record of a request
 //! before it appends the next, and a sync covers all earlier records of the partition. With `n`
-//! unanswered writes, all but the last `n` records are therefore synced. No write waits.
+//! unanswered writes, all but the last `n` records are therefore synced, and so are those that are older
+//! than these writes. No write waits.
 //!
 //! Bound: one entry for each unanswered write, and an offset for the partitions in a [`Table`].
 
-use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use parking_lot::Mutex;
 use rivven_broker_client::Partition;
 use rivven_protocol::{Request, Response};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::clock::Began;
+use super::records::Newest;
 use super::table::Table;
 use crate::upstream::Upstream;
 
@@ -24,98 +26,156 @@ use crate::upstream::Upstream;
 const PACE: Duration = Duration::from_millis(2);
 /// How long a page waits for its last records, before it is sent without them.
 const PATIENCE: Duration = Duration::from_millis(20);
-/// A new broker can assign an offset again, but no container is replaced faster.
-const MAX_AGE: Duration = Duration::from_millis(500);
-
-/// It is closed when the write ends.
-type End = watch::Receiver<()>;
 
 struct Write {
     topic: String,
     /// `None`: the broker chooses it.
     partition: Option<u32>,
-    end: End,
+    progress: Progress,
 }
 
+#[derive(Clone)]
+struct Progress {
+    began: Began,
+    /// It is closed when the write ends.
+    end: watch::Receiver<()>,
+}
+
+impl Progress {
+    fn is_unanswered(&self) -> bool {
+        self.end.has_changed().is_ok()
+    }
+}
+
+/// All records before an offset are synced.
 #[derive(Clone, Copy)]
 struct Synced {
     before: u64,
-    asked: Instant,
+    since: Instant,
 }
 
 #[derive(Default)]
 pub(super) struct Unsynced {
+    /// The oldest comes first.
     writes: Mutex<Vec<Write>>,
     synced: Table<Partition, Option<Synced>>,
 }
 
-fn is_unanswered(end: &End) -> bool {
-    end.has_changed().is_ok()
-}
-
 impl Unsynced {
+    /// Runs a write, which returns the broker's answer.
+    pub(super) async fn track(
+        &self,
+        topic: &str,
+        partition: Option<u32>,
+        write: impl Future<Output = Result<Response>>,
+    ) -> Result<Response> {
+        let unanswered = self.add(topic, partition);
+        let answer = write.await?;
+        drop(unanswered);
+        let (index, before) = match answer {
+            Response::Published { partition, offset } => (partition, offset + 1),
+            Response::PublishedBatch {
+                partition,
+                base_offset,
+                record_count,
+            } => (partition, base_offset + u64::from(record_count)),
+            _ => return Ok(answer),
+        };
+        let topic = topic.to_owned();
+        self.note(&Partition { topic, index }, before).await;
+        Ok(answer)
+    }
+
     /// The write counts as unanswered until the result is dropped.
-    pub(super) fn add(&self, topic: &str, partition: Option<u32>) -> watch::Sender<()> {
+    fn add(&self, topic: &str, partition: Option<u32>) -> watch::Sender<()> {
         let (sender, end) = watch::channel(());
         let mut writes = self.writes.lock();
-        writes.retain(|write| is_unanswered(&write.end));
+        writes.retain(|write| write.progress.is_unanswered());
         writes.push(Write {
             topic: topic.to_owned(),
             partition,
-            end,
+            progress: Progress {
+                began: Began::now(),
+                end,
+            },
         });
         sender
     }
 
-    pub(super) fn has_writes(&self, of: &Partition) -> bool {
-        !self.unanswered(of).is_empty()
+    fn unanswered<T>(
+        &self,
+        of: &Partition,
+        then: impl FnOnce(&mut dyn Iterator<Item = &Progress>) -> T,
+    ) -> T {
+        let concerns = |write: &&Write| {
+            write.partition.is_none_or(|it| it == of.index)
+                && write.topic == of.topic
+                && write.progress.is_unanswered()
+        };
+        then(
+            &mut self
+                .writes
+                .lock()
+                .iter()
+                .filter(concerns)
+                .map(|it| &it.progress),
+        )
     }
 
-    fn unanswered(&self, of: &Partition) -> Vec<End> {
-        let concerns = |write: &&Write| {
-            write.topic == of.topic
-                && write.partition.is_none_or(|it| it == of.index)
-                && is_unanswered(&write.end)
-        };
-        let writes = self.writes.lock();
-        let ends = writes.iter().filter(concerns).map(|it| it.end.clone());
-        ends.collect()
+    pub(super) fn has_writes(&self, of: &Partition) -> bool {
+        self.unanswered(of, |writes| writes.next().is_some())
+    }
+
+    /// A new broker can assign an offset again. But it has not been replaced since the start of a write that
+    /// is still unanswered, so only what was learned since then counts.
+    async fn known(&self, of: &Partition) -> Option<Synced> {
+        let oldest = self.unanswered(of, |writes| Some(writes.next()?.began.instant))?;
+        let known = *self.synced.lock(of.clone()).await;
+        known.filter(|known| known.since >= oldest)
+    }
+
+    async fn note(&self, of: &Partition, before: u64) -> u64 {
+        let before = self
+            .known(of)
+            .await
+            .map_or(before, |it| it.before.max(before));
+        let since = Instant::now();
+        *self.synced.lock(of.clone()).await = Some(Synced { before, since });
+        before
     }
 
     /// For a page that has arrived, returns an offset before which all records are synced. It waits
-    /// until that covers at least the first record.
+    /// until that covers at least the `first` record.
     pub(super) async fn wait(
         &self,
         of: &Partition,
-        page: RangeInclusive<u64>,
+        first: u64,
+        newest: &Newest,
         broker: &mut Upstream,
     ) -> Result<u64> {
-        // Later writes have no record in the page.
-        let (mut earlier, started) = (self.unanswered(of), Instant::now());
-        let end = page.end().saturating_add(1);
+        let is_in_page = |write: &&Progress| write.began.is_by(newest.time);
+        let mut writes: Vec<_> =
+            self.unanswered(of, |all| all.filter(is_in_page).cloned().collect());
+        let (end, started) = (newest.offset.saturating_add(1), Instant::now());
         loop {
-            earlier.retain(is_unanswered);
-            let by_page = end.saturating_sub(earlier.len() as u64);
-            let Some(oldest) = earlier.first_mut() else {
+            writes.retain(Progress::is_unanswered);
+            let by_page = end.saturating_sub(writes.len() as u64);
+            let Some(oldest) = writes.first_mut() else {
                 return Ok(end);
             };
-            let synced = self.look_up(of, end, broker).await?.max(by_page);
-            if synced >= end || synced > *page.start() && started.elapsed() >= PATIENCE {
+            let synced = match self.known(of).await {
+                Some(known) if known.before >= end || known.since.elapsed() < PACE => known.before,
+                _ => self.look_up(of, broker).await?,
+            };
+            let synced = synced.max(by_page);
+            if synced >= end || synced > first && started.elapsed() >= PATIENCE {
                 return Ok(synced);
             }
-            let _ = timeout(PACE, oldest.changed()).await;
+            let _ = timeout(PACE, oldest.end.changed()).await;
         }
     }
 
-    /// Asks the broker, unless a recent answer reaches the `wanted` offset or is very recent.
-    async fn look_up(&self, of: &Partition, wanted: u64, broker: &mut Upstream) -> Result<u64> {
-        let known = *self.synced.lock(of.clone()).await;
-        if let Some(Synced { before, asked }) = known
-            && asked.elapsed() < if before >= wanted { MAX_AGE } else { PACE }
-        {
-            return Ok(before);
-        }
-        let asked = Instant::now();
+    async fn look_up(&self, of: &Partition, broker: &mut Upstream) -> Result<u64> {
         let request = Request::GetOffsetBounds {
             topic: of.topic.clone(),
             partition: of.index,
@@ -124,9 +184,10 @@ impl Unsynced {
             return Ok(0);
         };
         // Counted after the answer, because a write that began meanwhile may be part of it.
-        let before = latest.saturating_sub(self.unanswered(of).len() as u64);
-        *self.synced.lock(of.clone()).await = Some(Synced { before, asked });
-        Ok(before)
+        let unanswered = self.unanswered(of, |writes| writes.count());
+        Ok(self
+            .note(of, latest.saturating_sub(unanswered as u64))
+            .await)
     }
 }
 
@@ -146,7 +207,7 @@ mod tests {
             unsynced.add("payments", None),
         ];
         let own = [Some(0), None].map(|index| unsynced.add("orders", index));
-        assert_eq!(unsynced.unanswered(&partition).len(), 2);
+        assert_eq!(unsynced.unanswered(&partition, |writes| writes.count()), 2);
         drop(own);
         assert!(!unsynced.has_writes(&partition));
     }

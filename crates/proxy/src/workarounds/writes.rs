@@ -48,10 +48,7 @@ impl Workarounds {
             return Ok(refusal);
         }
         let (topic, transactions) = (records.topic.as_str(), &self.transactions);
-        let store = async {
-            let _unsynced = self.reads.unsynced.add(topic, records.partition);
-            store.await
-        };
+        let store = self.reads.unsynced.track(topic, records.partition, store);
         let Some(sequence) = records.sequence else {
             return transactions.write_outside(topic, store).await;
         };

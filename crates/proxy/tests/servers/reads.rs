@@ -57,7 +57,7 @@ async fn an_old_record_is_served_while_a_write_is_held_and_the_held_one_is_not()
     }
     // The sync of a later record covers it.
     reader.ok(&publish("orders", 0, "later")).await;
-    assert_eq!(offsets(&mut reader, &read(1, None, None)).await[0], 1);
+    assert_eq!(offsets(&mut reader, &read(1, None, None)).await, [1, 2]);
 }
 
 /// A broker with 400 records in segments of about 100, and their files.

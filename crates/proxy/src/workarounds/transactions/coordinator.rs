@@ -15,13 +15,14 @@ use tokio::sync::{Mutex, watch};
 use super::allowance::{LARGE, MAX_RANGES_PER_TRANSACTION};
 use super::in_flight::{InFlight, end_of_grace};
 use super::journal::{Failure, Journal};
-use super::ledger::{Event, Open, Sent, Step, Terms, now};
+use super::ledger::{Event, Open, Sent, Step, Terms};
 use super::pruning;
 use crate::frames::error;
 use crate::log;
 use crate::upstream::Upstream;
+use crate::workarounds::clock::{Millis, now};
 use crate::workarounds::idempotence::Producers;
-use crate::workarounds::records::{self, Filtered, Millis};
+use crate::workarounds::records::{self, Filtered};
 
 const MAX_OPEN: usize = 256;
 const MAX_OPEN_PER_CLIENT: usize = 64;

@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::ledger::now;
-use crate::workarounds::records::Millis;
+use crate::workarounds::clock::{Began, Millis, now};
 
 /// How long a broker may still take to read a request whose connection is gone.
 const GRACE_MILLIS: u16 = 1000;
@@ -23,8 +22,7 @@ const KEEP: Duration = Duration::from_hours(1);
 
 struct Record {
     topic: String,
-    /// By both clocks, because the one that dates records can be set back.
-    sent: (Millis, Instant),
+    began: Began,
     /// It is closed when the ledger knows the record.
     end: watch::Receiver<()>,
 }
@@ -32,12 +30,6 @@ struct Record {
 impl Record {
     fn is_in_flight(&self, topic: &str) -> bool {
         self.topic == topic && self.end.has_changed().is_ok()
-    }
-
-    /// The broker does not date it earlier.
-    fn earliest(&self) -> Millis {
-        let elapsed = Millis::try_from(self.sent.1.elapsed().as_millis()).unwrap_or(Millis::MAX);
-        self.sent.0.min(now().saturating_sub(elapsed)) - 1
     }
 }
 
@@ -61,7 +53,7 @@ impl InFlight {
         records.retain(|record| record.end.has_changed().is_ok());
         records.push(Record {
             topic: topic.to_owned(),
-            sent: (now(), Instant::now()),
+            began: Began::now(),
             end,
         });
         sender
@@ -78,7 +70,7 @@ impl InFlight {
 
     /// The same for the records that are dated up to a time.
     pub(super) async fn settle_until(&self, topic: &str, time: Millis) {
-        let concerns = |record: &&Record| record.is_in_flight(topic) && record.earliest() <= time;
+        let concerns = |record: &&Record| record.is_in_flight(topic) && record.began.is_by(time);
         let ends: Vec<_> = {
             let records = self.records.lock();
             let concerned = records.iter().filter(concerns);

@@ -14,9 +14,9 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 
-use super::ledger::{Event, Ledger, Step, VERSION, now};
+use super::ledger::{Event, Ledger, Step, VERSION};
 use crate::log;
-use crate::workarounds::records::Millis;
+use crate::workarounds::clock::{Millis, now};
 
 const FILE: &str = "transactions.jsonl";
 /// A new snapshot replaces so many bytes of events.

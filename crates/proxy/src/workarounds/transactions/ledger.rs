@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::allowance::{Allowances, LARGE};
-use crate::workarounds::records::{Millis, Record};
+use crate::workarounds::clock::Millis;
+use crate::workarounds::records::Record;
 
 /// The format of the journal. Earlier proxies ignore unknown fields, but take an unknown event for
 /// damage. So a change adds only fields, and raises this number only if they must not be ignored.
@@ -18,10 +19,6 @@ pub(super) const VERSION: u32 = 1;
 const MAX_DELAY: Millis = 60_000;
 /// For each list of producers.
 const MAX_PRODUCERS: usize = 4096;
-
-pub(super) fn now() -> Millis {
-    chrono::Utc::now().timestamp_millis()
-}
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Event {

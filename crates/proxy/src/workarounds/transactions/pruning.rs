@@ -4,9 +4,9 @@ use anyhow::{Result, bail};
 use rivven_broker_client::Class;
 use rivven_protocol::{Request, Response};
 
-use super::ledger::{Event, now};
+use super::ledger::Event;
 use crate::upstream::Upstream;
-use crate::workarounds::records::Millis;
+use crate::workarounds::clock::{Millis, now};
 
 pub(super) async fn deleted(name: &str, broker: &mut Upstream) -> Result<Event> {
     let (topic, mut oldest) = (|| name.to_owned(), now());

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cli::PROGRAM;
 
@@ -31,6 +31,9 @@ pub const UNCOMMITTED: &str = "uncommitted";
 const BATCH: usize = 100;
 /// The page of the published consumers.
 const PAGE: u32 = 100;
+/// How often the consumer of old records asks for a page. The bare broker answers it no more often, because
+/// of its delayed ACK. A faster one would put more load on the broker behind the proxy.
+const PACE: Duration = Duration::from_millis(50);
 
 fn beside(name: &str) -> Command {
     Command::new(Path::new(PROGRAM).with_file_name(name))
@@ -82,6 +85,8 @@ pub struct Counts {
     pub from_start: AtomicU64,
     pub sink: AtomicU64,
     pub acknowledged: Mutex<Vec<Acknowledged>>,
+    /// The consumer of old records ignores [`PACE`].
+    pub is_unpaced: AtomicBool,
 }
 
 impl Counts {
@@ -213,6 +218,7 @@ async fn read_again(
 ) -> Result<()> {
     let mut next = old.start;
     loop {
+        let asked = Instant::now();
         let page = client
             .consume_long_poll(TOPIC, partition, next, PAGE, Some(1), 1000)
             .await?;
@@ -221,6 +227,9 @@ async fn read_again(
         counts
             .from_start
             .fetch_add(page.len() as u64, Ordering::Relaxed);
+        if !counts.is_unpaced.load(Ordering::Relaxed) {
+            sleep_until(asked + PACE).await;
+        }
     }
 }
 

@@ -159,6 +159,8 @@ mod long {
         struct Run {
             /// Records a second, in the order of [`CLIENTS`].
             rates: [f64; 5],
+            /// The same while the consumer from the start reads as fast as it can.
+            unpaced: [f64; 5],
             sink_alone: f64,
             /// The most seconds that the backup was behind.
             behind: f64,
@@ -205,19 +207,22 @@ mod long {
             load.add_aborts(&pod).await;
             follower.caught_up().await;
             let mut behind = 0_f64;
-            let rates = rates(&load, bounds::limit(10, 2), async || {
+            let paced = rates(&load, bounds::limit(8, 2), async || {
                 let until = time(&follower.status().await["recoverableUntil"]).unwrap();
                 behind = behind.max((Utc::now() - until).as_seconds_f64());
             })
             .await;
+            load.counts.is_unpaced.store(true, Ordering::Relaxed);
+            let unpaced = rates(&load, bounds::limit(3, 1), async || {}).await;
             load.assert_running();
             let proxy_mib = pod.proxy.as_ref().map_or(0, |it| it.process.peak_mib());
             let side = if has_proxy { "proxy" } else { "bare" };
             println!(
-                "{stored} records, {side}: {rates:.0?} records/s, sink alone {sink_alone:.0}, backup {behind:.1} s behind"
+                "{stored} records, {side}: {paced:.0?} records/s, unpaced {unpaced:.0?}, sink alone {sink_alone:.0}, backup {behind:.1} s behind"
             );
             Run {
-                rates,
+                rates: paced,
+                unpaced,
                 sink_alone,
                 behind,
                 proxy_mib,
@@ -251,6 +256,16 @@ mod long {
                         &format!("{client}, of the bare broker"),
                         ratio,
                         ratio >= bounds::limit(0.9, 0.1),
+                    );
+                }
+                for (index, client) in CLIENTS.iter().enumerate() {
+                    let ratios = pairs
+                        .iter()
+                        .map(|(bare, it)| it.unpaced[index] / bare.unpaced[index]);
+                    report(
+                        &format!("unpaced, not checked: {client}, of the bare broker"),
+                        median(ratios),
+                        true,
                     );
                 }
                 let sink = median(pairs.iter().map(|(_, it)| it.rates[4] / it.sink_alone));

@@ -8,7 +8,7 @@
 //! Bound: pages stream through, except those that may have unsynced or uncommitted records, which share
 //! a [`Budget`].
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -72,11 +72,11 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reads {
-    /// `data` is the broker's data directory.
-    pub(super) fn new(data: Option<PathBuf>, shutdown: Shutdown) -> Self {
+    /// `folder` is in the broker's data directory.
+    pub(super) fn new(folder: Option<&Path>, shutdown: Shutdown) -> Self {
         Self {
-            gaps: Gaps::new(data),
-            unsynced: Unsynced::default(),
+            gaps: Gaps::new(folder.and_then(Path::parent).map(Path::to_owned)),
+            unsynced: Unsynced::new(folder.map(Path::to_owned)),
             pages: Budget::in_proxy(),
             shutdown,
         }

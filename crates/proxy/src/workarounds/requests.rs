@@ -57,15 +57,14 @@ impl Workarounds {
         shutdown: &Shutdown,
     ) -> Result<Self> {
         let on_volume = options.data_dir.as_deref();
-        let data = on_volume.and_then(Path::parent).map(Path::to_owned);
         Ok(Self {
             transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
+            reads: Reads::new(on_volume, shutdown.clone()),
             options,
             producers: Producers::default(),
             settings: Settings::new(broker),
             broker,
             groups: Groups::new(shutdown.clone()),
-            reads: Reads::new(data, shutdown.clone()),
             waiting: Table::default(),
         })
     }

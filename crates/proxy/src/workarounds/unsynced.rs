@@ -4,10 +4,12 @@
 //! So a page ends before the records that may not be synced. The broker syncs each record of a request
 //! before it appends the next, and a sync covers all earlier records of the partition. With `n`
 //! unanswered writes, all but the last `n` records are therefore synced, and so are those that are older
-//! than these writes. No write waits.
+//! than these writes. No write waits. If one gets no answer, the proxy syncs the volume in its place.
 //!
 //! Bound: one entry for each unanswered write, and an offset for the partitions in a [`Table`].
 
+use std::fs::File;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -15,11 +17,13 @@ use parking_lot::Mutex;
 use rivven_broker_client::Partition;
 use rivven_protocol::{Request, Response};
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::clock::Began;
 use super::records::Newest;
 use super::table::Table;
+use crate::log;
 use crate::upstream::Upstream;
 
 /// How often the end of a partition is looked up while a page waits.
@@ -37,13 +41,36 @@ struct Write {
 #[derive(Clone)]
 struct Progress {
     began: Began,
-    /// It is closed when the write ends.
-    end: watch::Receiver<()>,
+    /// It is closed when the write's records are synced, and `true` if the broker has not answered.
+    end: watch::Receiver<bool>,
 }
 
 impl Progress {
     fn is_unanswered(&self) -> bool {
         self.end.has_changed().is_ok()
+    }
+}
+
+/// A write that counts as unanswered until this is dropped, or if it has no answer, until the volume is synced.
+struct Pending<'a> {
+    end: Option<watch::Sender<bool>>,
+    volume: Option<&'a PathBuf>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        let Some(end) = self.end.take() else { return };
+        end.send_replace(true);
+        // A killed broker leaves its last record unsynced, and the next one serves it.
+        if let Some(folder) = self.volume.cloned() {
+            spawn_blocking(move || {
+                let existing = folder.ancestors().find_map(|it| File::open(it).ok());
+                if let Some(Err(error)) = existing.map(rustix::fs::syncfs) {
+                    log::limited(format_args!("cannot sync the broker's volume: {error}"));
+                }
+                drop(end);
+            });
+        }
     }
 }
 
@@ -54,14 +81,23 @@ struct Synced {
     since: Instant,
 }
 
-#[derive(Default)]
 pub(super) struct Unsynced {
+    /// A folder on the broker's volume.
+    volume: Option<PathBuf>,
     /// The oldest comes first.
     writes: Mutex<Vec<Write>>,
     synced: Table<Partition, Option<Synced>>,
 }
 
 impl Unsynced {
+    pub(super) fn new(volume: Option<PathBuf>) -> Self {
+        Self {
+            volume,
+            writes: Mutex::default(),
+            synced: Table::default(),
+        }
+    }
+
     /// Runs a write, which returns the broker's answer.
     pub(super) async fn track(
         &self,
@@ -69,9 +105,12 @@ impl Unsynced {
         partition: Option<u32>,
         write: impl Future<Output = Result<Response>>,
     ) -> Result<Response> {
-        let unanswered = self.add(topic, partition);
+        let mut pending = Pending {
+            end: Some(self.add(topic, partition)),
+            volume: self.volume.as_ref(),
+        };
         let answer = write.await?;
-        drop(unanswered);
+        pending.end = None;
         let (index, before) = match answer {
             Response::Published { partition, offset } => (partition, offset + 1),
             Response::PublishedBatch {
@@ -87,8 +126,8 @@ impl Unsynced {
     }
 
     /// The write counts as unanswered until the result is dropped.
-    fn add(&self, topic: &str, partition: Option<u32>) -> watch::Sender<()> {
-        let (sender, end) = watch::channel(());
+    fn add(&self, topic: &str, partition: Option<u32>) -> watch::Sender<bool> {
+        let (sender, end) = watch::channel(false);
         let mut writes = self.writes.lock();
         writes.retain(|write| write.progress.is_unanswered());
         writes.push(Write {
@@ -158,6 +197,11 @@ impl Unsynced {
             self.unanswered(of, |all| all.filter(is_in_page).cloned().collect());
         let (end, started) = (newest.offset.saturating_add(1), Instant::now());
         loop {
+            let has_failed = |it: &Progress| !it.is_unanswered() && *it.end.borrow();
+            if writes.iter().any(has_failed) {
+                // It fails if the page is from a broker that has died, perhaps with its volume.
+                self.look_up(of, broker).await?;
+            }
             writes.retain(Progress::is_unanswered);
             let by_page = end.saturating_sub(writes.len() as u64);
             let Some(oldest) = writes.first_mut() else {
@@ -197,7 +241,7 @@ mod tests {
 
     #[test]
     fn only_unanswered_writes_that_can_reach_a_partition_count() {
-        let unsynced = Unsynced::default();
+        let unsynced = Unsynced::new(None);
         let partition = Partition {
             topic: "orders".to_owned(),
             index: 0,

@@ -1,6 +1,8 @@
 //! Readers beside writers, gaps, and the stop of the broker.
 
 use std::fs;
+use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use rivven_broker_client::END_OF_GAP;
@@ -8,9 +10,10 @@ use rivven_protocol::{Request, Response};
 use rivven_test_support::process::Signal;
 use rivven_test_support::servers::Released;
 use rivven_test_support::wait::eventually;
-use rivven_test_support::wire::{create_topic, publish, publish_batch};
+use rivven_test_support::wire::{create_topic, publish, publish_batch, receive, send};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 use crate::support::client::Client;
 use crate::support::pod::Pod;
@@ -58,6 +61,55 @@ async fn an_old_record_is_served_while_a_write_is_held_and_the_held_one_is_not()
     // The sync of a later record covers it.
     reader.ok(&publish("orders", 0, "later")).await;
     assert_eq!(offsets(&mut reader, &read(1, None, None)).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_page_with_an_unanswered_record_is_not_sent_if_the_broker_dies() {
+    let real = Pod::inspecting();
+    let _running = real.start_with_orders().await;
+    let pod = Pod {
+        broker_http: real.broker_http,
+        ..Pod::inspecting()
+    };
+    let (relay, broker) = (TcpListener::bind(pod.broker).await.unwrap(), real.broker);
+    let (die, dead) = watch::channel(false);
+    tokio::spawn(async move {
+        while let Ok((proxy, _)) = relay.accept().await {
+            let (die, mut dead) = (die.clone(), dead.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    _ = dead.wait_for(|dead| *dead) => {}
+                    _ = die_during_a_read(proxy, broker, &die) => {}
+                }
+            });
+        }
+    });
+    let _proxy = pod.start_proxy().await;
+    let (mut writer, mut reader) = (pod.stranger().await, pod.stranger().await);
+    let _held = tokio::spawn(async move { writer.request(&publish("orders", 0, "held")).await });
+    eventually("the record", async || real.stored_orders().await == 1).await;
+    let answer = reader.request(&read(0, None, None)).await;
+    assert!(answer.is_err(), "{answer:?}");
+}
+
+/// Answers no write. All connections end once the proxy has asked what is synced.
+async fn die_during_a_read(
+    mut proxy: TcpStream,
+    broker: SocketAddr,
+    die: &watch::Sender<bool>,
+) -> io::Result<()> {
+    let mut broker = TcpStream::connect(broker).await?;
+    loop {
+        send(&mut broker, &receive(&mut proxy, |_| {}).await?).await?;
+        let answer = receive(&mut broker, |_| {}).await?;
+        let (response, ..) = Response::from_wire(&answer).unwrap();
+        if !matches!(response, Response::Published { .. }) {
+            send(&mut proxy, &answer).await?;
+        }
+        if matches!(response, Response::OffsetBounds { .. }) {
+            die.send_replace(true);
+        }
+    }
 }
 
 /// A broker with 400 records in segments of about 100, and their files.

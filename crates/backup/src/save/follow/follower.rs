@@ -103,8 +103,8 @@ pub(crate) struct Follower {
     failing: Option<(String, u32)>,
     /// The last step that was written did not complete a round.
     is_unfinished: bool,
-    /// `changes` leave out records from before their round.
-    is_partial: bool,
+    /// When the last round began to read.
+    began: DateTime<Utc>,
     rounds: u32,
     groups_due: Instant,
     /// What the current round could not save.
@@ -130,7 +130,7 @@ impl Follower {
             passed: HashMap::new(),
             failing: None,
             is_unfinished: false,
-            is_partial: false,
+            began: Utc::now(),
             rounds: 0,
             groups_due: Instant::now(),
             problems: Vec::new(),
@@ -331,7 +331,7 @@ impl Follower {
         let is_whole = reach.complete == Some(began);
         if !self.changes.is_empty() || self.is_unfinished && is_whole {
             self.changes.step.complete = reach.complete;
-            self.is_partial = !is_whole;
+            self.began = began;
             self.changes.step.choice.clone_from(choice);
             self.changes.add_settings(&self.saved, &live)?;
             if self.groups_due <= Instant::now() {
@@ -560,7 +560,7 @@ impl Follower {
             self.missed.clear();
             self.reporter(&archive).missed().await?;
         }
-        self.is_unfinished = self.changes.step.complete.is_none() || self.is_partial;
+        self.is_unfinished = self.changes.step.complete != Some(self.began);
         let entry = self
             .changes
             .write(&archive, identity.backup_name.as_deref())

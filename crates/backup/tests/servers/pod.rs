@@ -80,7 +80,7 @@ async fn aborted_records_at_the_end_of_a_partition_are_passed_once() {
 mod long {
     use super::*;
 
-    /// The status promises a time, and a rebuild must have every record that was acknowledged before it.
+    /// The status times a time, and a rebuild must have every record that was acknowledged before it.
     #[tokio::test(flavor = "multi_thread")]
     async fn lost_disks_under_load_cost_nothing_that_the_status_has_promised() {
         let losses = std::env::var("RIVVEN_LOSSES").map_or(3, |it| it.parse().unwrap());
@@ -119,8 +119,8 @@ mod long {
             let (volume, outcome) = site.volume("--rebuild").await;
             // Retention relies on the delay, of which the status has the whole seconds.
             let behind = TimeDelta::seconds(status["behindSeconds"].as_i64().unwrap() + 1);
-            let promises = [&status["recoverableUntil"], &outcome.ok()["until"]].map(time);
-            let promised = promises.into_iter().flatten().fold(now - behind, Ord::max);
+            let times = [&status["recoverableUntil"], &outcome.ok()["until"]].map(time);
+            let promised = times.into_iter().flatten().fold(now - behind, Ord::max);
             pod = Pod::start(volume, true).await;
             let mut stored = HashSet::new();
             for ((_, partition), (_, records)) in Released::everything_at(pod.broker.address).await
@@ -216,9 +216,9 @@ mod long {
             let unpaced = rates(&load, bounds::limit(3, 1), async || {}).await;
             load.assert_running();
             let proxy_mib = pod.proxy.as_ref().map_or(0, |it| it.process.peak_mib());
-            let side = if has_proxy { "proxy" } else { "bare" };
+            let path = if has_proxy { "proxy" } else { "bare" };
             println!(
-                "{stored} records, {side}: {paced:.0?} records/s, unpaced {unpaced:.0?}, sink alone {sink_alone:.0}, backup {behind:.1} s behind"
+                "{stored} records, {path}: {paced:.0?} records/s, unpaced {unpaced:.0?}, sink alone {sink_alone:.0}, backup {behind:.1} s behind"
             );
             Run {
                 rates: paced,

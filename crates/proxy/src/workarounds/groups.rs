@@ -25,7 +25,7 @@ const PACE: Duration = Duration::from_millis(250);
 
 pub(super) struct Groups {
     /// Locked during a request, so that a repeated join cannot undo the leader's assignment.
-    groups: Table<String, Group>,
+    by_name: Table<String, Group>,
     hasher: RandomState,
     shutdown: Shutdown,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Assignment(Option<Box<(Member, Response)>>);
 impl Groups {
     pub(super) fn new(shutdown: Shutdown) -> Self {
         Self {
-            groups: Table::default(),
+            by_name: Table::default(),
             hasher: RandomState::new(),
             shutdown,
         }
@@ -85,7 +85,7 @@ impl Groups {
             else {
                 bail!("the request is no JoinGroup");
             };
-            let mut group = self.groups.lock(group_id.clone()).await;
+            let mut group = self.by_name.lock(group_id.clone()).await;
             let member = Member {
                 group: group_id.clone(),
                 generation: group.generation,
@@ -163,7 +163,7 @@ impl Groups {
         if assignments.is_empty() {
             return self.wait_for_partitions(&member, broker).await;
         }
-        let group = Some(self.groups.lock(group_id.clone()).await);
+        let group = Some(self.by_name.lock(group_id.clone()).await);
         // The broker lets anybody but the leader wait, which must not hold up the group.
         let group = group.filter(|it| it.leader == member.id && it.generation == member.generation);
         let answer = broker.ask(request).await?;

@@ -84,9 +84,8 @@ impl Transactions {
     pub(crate) async fn replace(&self, producer: u64, epoch: u16) {
         // An empty transaction, because earlier proxies know no other event that could have the epoch.
         // Both events are queued at once, so that a cancelled request leaves none open.
-        let begin = Step::Begin { terms: None, epoch };
-        let [begun, aborted] =
-            [begin, Step::Abort].map(|it| self.journal.add(Event::Step(producer, it)));
+        let steps = [Step::Begin { terms: None, epoch }, Step::Abort];
+        let [begun, aborted] = steps.map(|it| self.journal.add(Event::Step(producer, it)));
         let _ = (begun.await, aborted.await);
     }
 

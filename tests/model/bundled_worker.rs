@@ -69,30 +69,6 @@ async fn the_documented_pipelines_get_the_bundled_worker_regardless_of_version()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_existing_connect_keeps_the_released_worker_image() {
-    let mut world = running().await;
-    let released = json!([RELEASED, null]);
-    let only_source = json!({ "sources": [datagen()] });
-    assert_eq!(worker(&world, &only_source).await, released);
-    assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
-    assert!(loses_records(&world));
-
-    worker(&world, &with_s3(&json!({ "replicas": 0 }))).await;
-    restart_operator(&mut world).await;
-    assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
-    let config = "rivven-connect-p-config";
-    let deleted = world
-        .sim
-        .delete("configmaps", "default", config, &json!({}));
-    deleted.unwrap();
-    assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
-
-    let asked = with_s3(&json!({ "image": "bundled" }));
-    assert_eq!(worker(&world, &asked).await, bundled(&world));
-    assert!(!loses_records(&world));
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_bundled_worker_is_kept_and_upgraded_with_the_operator() {
     let mut world = running().await;
     world.allowed.images = vec!["ghcr.io/hupe1980/rivvend:0.0.22".to_owned()];
@@ -110,4 +86,33 @@ async fn a_connector_that_only_the_released_worker_supports_selects_that_image()
     let source = json!({ "name": "a", "connector": "mqtt", "topic": "t" });
     let spec = with_s3(&json!({ "sources": [source] }));
     assert_eq!(worker(&world, &spec).await, json!([RELEASED, null]));
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_existing_connect_keeps_the_released_worker_image() {
+        let mut world = running().await;
+        let released = json!([RELEASED, null]);
+        let only_source = json!({ "sources": [datagen()] });
+        assert_eq!(worker(&world, &only_source).await, released);
+        assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
+        assert!(loses_records(&world));
+
+        worker(&world, &with_s3(&json!({ "replicas": 0 }))).await;
+        restart_operator(&mut world).await;
+        assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
+        let config = "rivven-connect-p-config";
+        let deleted = world
+            .sim
+            .delete("configmaps", "default", config, &json!({}));
+        deleted.unwrap();
+        assert_eq!(worker(&world, &with_s3(&json!({}))).await, released);
+
+        let asked = with_s3(&json!({ "image": "bundled" }));
+        assert_eq!(worker(&world, &asked).await, bundled(&world));
+        assert!(!loses_records(&world));
+    }
 }

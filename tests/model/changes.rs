@@ -124,30 +124,6 @@ async fn the_broker_keeps_running_if_its_new_pod_becomes_forbidden_after_the_che
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_is_rolled_back_only_if_it_never_started() {
-    for (first, reason) in [
-        (Behaviour::ImagePullFails, "RolloutHalted"),
-        (
-            Behaviour::CrashLoop("migrating".to_owned()),
-            "ImagePullFailed",
-        ),
-    ] {
-        const NEXT: &str = "ghcr.io/hupe1980/rivvend:0.0.24";
-        let world = running().await;
-        world.sim.behave_image(NEXT, first);
-        world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(NEXT));
-        change(&world, &json!({ "version": "0.0.24" }));
-        world.pass(60).await;
-        world.sim.behave_image(NEXT, Behaviour::ImagePullFails);
-        world.delete("pods", "rivven-x-0");
-        world.pass(400).await;
-        assert_eq!(status(&world)["reason"], reason);
-        let has_returned = template(&world)["spec"]["containers"][0]["image"] != NEXT;
-        assert_eq!(has_returned, reason == "RolloutHalted");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_pod_check_can_be_skipped() {
     let world = running().await;
     let is_trial = |pod: &Value| pod["metadata"]["name"] != "rivven-x-0";
@@ -216,42 +192,6 @@ async fn a_size_without_a_unit_is_reported() {
     change(&world, &json!({ "storage": { "size": "10Gi" } }));
     ready(&world, 1).await.unwrap();
     assert!(condition(&status(&world), "SizePlausible").is_null());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_larger_pod_must_fit_the_node_of_the_broker_or_as_a_whole_another_that_reaches_its_volume()
- {
-    let memory = |size| json!({ "resources": { "requests": { "memory": size } } });
-    let world = running().await;
-    change(&world, &memory("8Gi"));
-    ready(&world, 1).await.unwrap();
-    // The broker's node is full, another has 10Gi, and the volume cannot leave their zone.
-    world.behave(|pod| {
-        let spec = &pod["spec"];
-        let request = spec["containers"][0]["resources"]["requests"]["memory"].as_str()?;
-        let is_too_large = rivven_operator::api::quantity::bytes(request) > Some(10 << 30);
-        let is_beside = spec["affinity"]["podAffinity"]
-            .to_string()
-            .contains("required");
-        let leaves_volume = spec["nodeSelector"]["zone"] == "b" && spec["volumes"].is_array();
-        (is_too_large || is_beside || leaves_volume)
-            .then(|| Behaviour::Unschedulable("no node".to_owned()))
-    });
-    let before = (template(&world), broker(&world));
-    for wrong in [
-        memory("12Gi"),
-        over(memory("8Gi"), &json!({ "nodeSelector": { "zone": "b" } })),
-    ] {
-        change(&world, &wrong);
-        world.pass(40).await;
-        assert_phase(&status(&world), "Ready", "NoNodeFits");
-        assert_eq!((template(&world), broker(&world)), before);
-    }
-    change(
-        &world,
-        &over(memory("9Gi"), &json!({ "nodeSelector": null })),
-    );
-    until(&world, "accepted", |_| template(&world) != before.0).await;
 }
 
 #[cfg(feature = "long")]
@@ -357,5 +297,65 @@ mod long {
         assert_eq!(broker(&world), None);
         world.pass(1000).await;
         assert_eq!(broker(&world), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_version_is_rolled_back_only_if_it_never_started() {
+        for (first, reason) in [
+            (Behaviour::ImagePullFails, "RolloutHalted"),
+            (
+                Behaviour::CrashLoop("migrating".to_owned()),
+                "ImagePullFailed",
+            ),
+        ] {
+            const NEXT: &str = "ghcr.io/hupe1980/rivvend:0.0.24";
+            let world = running().await;
+            world.sim.behave_image(NEXT, first);
+            world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(NEXT));
+            change(&world, &json!({ "version": "0.0.24" }));
+            world.pass(60).await;
+            world.sim.behave_image(NEXT, Behaviour::ImagePullFails);
+            world.delete("pods", "rivven-x-0");
+            world.pass(400).await;
+            assert_eq!(status(&world)["reason"], reason);
+            let has_returned = template(&world)["spec"]["containers"][0]["image"] != NEXT;
+            assert_eq!(has_returned, reason == "RolloutHalted");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_larger_pod_must_fit_the_node_of_the_broker_or_as_a_whole_another_that_reaches_its_volume()
+     {
+        let memory = |size| json!({ "resources": { "requests": { "memory": size } } });
+        let world = running().await;
+        change(&world, &memory("8Gi"));
+        ready(&world, 1).await.unwrap();
+        // The broker's node is full, another has 10Gi, and the volume cannot leave their zone.
+        world.behave(|pod| {
+            let spec = &pod["spec"];
+            let request = spec["containers"][0]["resources"]["requests"]["memory"].as_str()?;
+            let is_too_large = rivven_operator::api::quantity::bytes(request) > Some(10 << 30);
+            let is_beside = spec["affinity"]["podAffinity"]
+                .to_string()
+                .contains("required");
+            let leaves_volume = spec["nodeSelector"]["zone"] == "b" && spec["volumes"].is_array();
+            (is_too_large || is_beside || leaves_volume)
+                .then(|| Behaviour::Unschedulable("no node".to_owned()))
+        });
+        let before = (template(&world), broker(&world));
+        for wrong in [
+            memory("12Gi"),
+            over(memory("8Gi"), &json!({ "nodeSelector": { "zone": "b" } })),
+        ] {
+            change(&world, &wrong);
+            world.pass(40).await;
+            assert_phase(&status(&world), "Ready", "NoNodeFits");
+            assert_eq!((template(&world), broker(&world)), before);
+        }
+        change(
+            &world,
+            &over(memory("9Gi"), &json!({ "nodeSelector": null })),
+        );
+        until(&world, "accepted", |_| template(&world) != before.0).await;
     }
 }

@@ -67,34 +67,6 @@ async fn a_pod_is_resized_in_place_outside_the_maintenance_window_and_is_up_to_d
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resize_restarts_the_pod_on_older_kubernetes_or_for_a_lower_memory_limit() {
-    for size in ["2Gi", "512Mi"] {
-        let mut world = limited().await;
-        world.stop();
-        let is_older = size == "2Gi";
-        world.start(|session| {
-            if is_older {
-                session.on(
-                    Matcher {
-                        subresource: Some("resize".into()),
-                        ..Matcher::writes()
-                    },
-                    1,
-                    Fault::Answer(404),
-                );
-            }
-        });
-        change(&world, &memory(size));
-        reports(&world, "OutsideMaintenanceWindow").await;
-        assert_eq!(limit(&world), "1Gi");
-        assert_eq!(
-            status(&world)["plan"],
-            json!([{ "step": "RestartPod", "on": "0" }])
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_phase_is_unaffected_by_a_pause_or_by_a_change_that_needs_no_restart() {
     let world = limited().await;
     let (before, since) = (pods(&world), world.sim.history().len());
@@ -266,6 +238,34 @@ mod long {
             assert_eq!(world.phase(TOPICS, "orders"), "Ready");
             changed(&world, json!({ "maintenanceWindows": null })).await;
             assert_eq!(pods(&world) == before, reason == "Deferred");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_resize_restarts_the_pod_on_older_kubernetes_or_for_a_lower_memory_limit() {
+        for size in ["2Gi", "512Mi"] {
+            let mut world = limited().await;
+            world.stop();
+            let is_older = size == "2Gi";
+            world.start(|session| {
+                if is_older {
+                    session.on(
+                        Matcher {
+                            subresource: Some("resize".into()),
+                            ..Matcher::writes()
+                        },
+                        1,
+                        Fault::Answer(404),
+                    );
+                }
+            });
+            change(&world, &memory(size));
+            reports(&world, "OutsideMaintenanceWindow").await;
+            assert_eq!(limit(&world), "1Gi");
+            assert_eq!(
+                status(&world)["plan"],
+                json!([{ "step": "RestartPod", "on": "0" }])
+            );
         }
     }
 }

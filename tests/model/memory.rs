@@ -137,39 +137,6 @@ async fn restart_by_template(world: &World<Clustered>, template: &Value) -> Vec<
 }
 
 #[tokio::test(start_paused = true)]
-async fn foreign_pod_template_annotations_are_kept_without_a_second_restart() {
-    let world = World::<Clustered>::with_ready(three()).await;
-    // The annotation of `kubectl rollout restart`, and one of another tool.
-    let annotations = json!({ "kubectl.kubernetes.io/restartedAt": "now", "tool/config": "7" });
-    let template = json!({ "metadata": { "annotations": annotations } });
-    let pods = restart_by_template(&world, &template).await;
-    change(&world, &json!({ "minReadySeconds": 5 }));
-    ready(&world, 3).await.unwrap();
-    let set = world.get(SETS, "rivven-x");
-    let accepted = set["metadata"]["annotations"][names::ACCEPTED_SPEC].as_str();
-    let accepted = accepted.unwrap();
-    assert!(accepted.contains(r#""minReadySeconds":5"#), "{accepted}");
-    let found = &set["spec"]["template"]["metadata"]["annotations"];
-    for (key, value) in annotations.as_object().unwrap() {
-        assert_eq!(found[key], *value, "{found:#}");
-    }
-    assert_eq!(world.each("pods", "/metadata/uid"), pods);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_kubectl_restart_is_not_repeated_after_the_stateful_set_is_deleted() {
-    let world = World::<Clustered>::with_ready(three()).await;
-    let annotations = json!({ "kubectl.kubernetes.io/restartedAt": "now" });
-    let template = json!({ "metadata": { "annotations": annotations } });
-    let pods = restart_by_template(&world, &template).await;
-    let sets = world.each(SETS, "/metadata/uid");
-    world.orphan(SETS, "rivven-x");
-    ready(&world, 3).await.unwrap();
-    assert_ne!(world.each(SETS, "/metadata/uid"), sets, "it is made anew");
-    assert_eq!(world.each("pods", "/metadata/uid"), pods);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_renamed_topic_object_takes_over_the_topic_and_its_records() {
     let world = World::<Fleet>::started();
     world.apply(released());
@@ -486,5 +453,38 @@ mod long {
         }
         ready(&world, 3).await.unwrap();
         assert_eq!(records::lost(&world).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn foreign_pod_template_annotations_are_kept_without_a_second_restart() {
+        let world = World::<Clustered>::with_ready(three()).await;
+        // The annotation of `kubectl rollout restart`, and one of another tool.
+        let annotations = json!({ "kubectl.kubernetes.io/restartedAt": "now", "tool/config": "7" });
+        let template = json!({ "metadata": { "annotations": annotations } });
+        let pods = restart_by_template(&world, &template).await;
+        change(&world, &json!({ "minReadySeconds": 5 }));
+        ready(&world, 3).await.unwrap();
+        let set = world.get(SETS, "rivven-x");
+        let accepted = set["metadata"]["annotations"][names::ACCEPTED_SPEC].as_str();
+        let accepted = accepted.unwrap();
+        assert!(accepted.contains(r#""minReadySeconds":5"#), "{accepted}");
+        let found = &set["spec"]["template"]["metadata"]["annotations"];
+        for (key, value) in annotations.as_object().unwrap() {
+            assert_eq!(found[key], *value, "{found:#}");
+        }
+        assert_eq!(world.each("pods", "/metadata/uid"), pods);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kubectl_restart_is_not_repeated_after_the_stateful_set_is_deleted() {
+        let world = World::<Clustered>::with_ready(three()).await;
+        let annotations = json!({ "kubectl.kubernetes.io/restartedAt": "now" });
+        let template = json!({ "metadata": { "annotations": annotations } });
+        let pods = restart_by_template(&world, &template).await;
+        let sets = world.each(SETS, "/metadata/uid");
+        world.orphan(SETS, "rivven-x");
+        ready(&world, 3).await.unwrap();
+        assert_ne!(world.each(SETS, "/metadata/uid"), sets, "it is made anew");
+        assert_eq!(world.each("pods", "/metadata/uid"), pods);
     }
 }

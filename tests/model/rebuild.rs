@@ -123,41 +123,6 @@ async fn without_a_backup_the_user_can_start_with_an_empty_volume() {
     reports(&world, "RecordsGone").await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn restored_records_expire_only_after_a_confirmation() {
-    let mut world: World = World::new(1);
-    restores_end(&world.sim, written());
-    world.start(|_| {});
-    let mut cluster = restored("x", "Retain");
-    cluster["spec"]["storage"]["deleteExpired"] = json!("ManagedTopics");
-    cluster["spec"]["restoreFrom"]["inheritedMetadata"] =
-        json!({ "labels": { "azure.workload.identity/use": "true" } });
-    world.apply(cluster);
-    world.apply(topic_of_x(
-        "orders",
-        &json!({ "partitions": 1, "config": { "retentionMs": 60_000 } }),
-    ));
-    ready(&world, 1).await.unwrap();
-    assert_eq!(
-        world.list("jobs.batch")[0]["spec"]["template"]["metadata"]["labels"]["azure.workload.identity/use"],
-        "true"
-    );
-
-    world.fleet.publish("orders", 0, 5, None);
-    world.pass(300).await;
-    let kept = condition(&status(&world), "RetentionEnforced");
-    assert!(
-        kept["message"].as_str().unwrap().starts_with("5 records"),
-        "{kept}"
-    );
-    assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
-    until(&world, "expired", |_| {
-        world.fleet.read("orders", 0).0.is_empty()
-    })
-    .await;
-}
-
 fn has_restore_job(world: &World) -> bool {
     world.find("jobs.batch", "rivven-x-restore").is_some()
 }
@@ -385,5 +350,40 @@ mod long {
             lost.contains("payments") && lost.contains("up to 150 records"),
             "{lost}"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restored_records_expire_only_after_a_confirmation() {
+        let mut world: World = World::new(1);
+        restores_end(&world.sim, written());
+        world.start(|_| {});
+        let mut cluster = restored("x", "Retain");
+        cluster["spec"]["storage"]["deleteExpired"] = json!("ManagedTopics");
+        cluster["spec"]["restoreFrom"]["inheritedMetadata"] =
+            json!({ "labels": { "azure.workload.identity/use": "true" } });
+        world.apply(cluster);
+        world.apply(topic_of_x(
+            "orders",
+            &json!({ "partitions": 1, "config": { "retentionMs": 60_000 } }),
+        ));
+        ready(&world, 1).await.unwrap();
+        assert_eq!(
+            world.list("jobs.batch")[0]["spec"]["template"]["metadata"]["labels"]["azure.workload.identity/use"],
+            "true"
+        );
+
+        world.fleet.publish("orders", 0, 5, None);
+        world.pass(300).await;
+        let kept = condition(&status(&world), "RetentionEnforced");
+        assert!(
+            kept["message"].as_str().unwrap().starts_with("5 records"),
+            "{kept}"
+        );
+        assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
+        world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+        until(&world, "expired", |_| {
+            world.fleet.read("orders", 0).0.is_empty()
+        })
+        .await;
     }
 }

@@ -86,22 +86,6 @@ fn same(reference: &Played, run: Result<Played, String>, what: &str) {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn each_broker_is_restarted_once_and_the_writes_are_counted() {
-    let run = roll(|_, _| {}).await.unwrap();
-    let lines: Vec<String> = run
-        .counts
-        .iter()
-        .map(|((key, verb), times)| format!("{} {} {verb:?} {times}", key.plural, key.name))
-        .collect();
-    insta::assert_snapshot!(lines.join("\n"));
-    println!(
-        "a rollout of three brokers: {} writes without statuses: {}",
-        lines.len(),
-        run.counts.values().sum::<usize>()
-    );
-}
-
 /// Uses a custom build, whose clustering support is declared only by the capabilities annotation.
 #[tokio::test(start_paused = true)]
 async fn removing_the_clustering_capability_does_not_restart_members() {
@@ -409,5 +393,21 @@ mod long {
         };
         assert!(warnings(500).await > 0);
         assert_eq!(warnings(404).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_broker_is_restarted_once_and_the_writes_are_counted() {
+        let run = roll(|_, _| {}).await.unwrap();
+        let lines: Vec<String> = run
+            .counts
+            .iter()
+            .map(|((key, verb), times)| format!("{} {} {verb:?} {times}", key.plural, key.name))
+            .collect();
+        insta::assert_snapshot!(lines.join("\n"));
+        println!(
+            "a rollout of three brokers: {} writes without statuses: {}",
+            lines.len(),
+            run.counts.values().sum::<usize>()
+        );
     }
 }

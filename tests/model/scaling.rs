@@ -123,49 +123,6 @@ async fn out_and_in(
     })
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_leader_transfers_leadership_before_it_is_removed() {
-    let world = World::<Clustered>::with_ready(of(4, false)).await;
-    fill(&world, 2).await;
-    let brokers = Brokers::new(world.fleet.access());
-    let secret = world.get("secrets", "rivven-x-auth");
-    let token: k8s_openapi::ByteString =
-        serde_json::from_value(secret["data"]["token"].clone()).unwrap();
-    let token = Token::new(std::str::from_utf8(&token.0).unwrap()).unwrap();
-    for pod in world.fleet.running() {
-        let address = BrokerAddress {
-            namespace: "default".to_owned(),
-            host: pod.clone(),
-            pod,
-            client_port: 9292,
-            api_port: 9090,
-            tls: None,
-            logins: Vec::new(),
-        };
-        // The current leader accepts the request, and the others reject it.
-        drop(
-            brokers
-                .transfer_controller(&address, &token, "rivven-x-3")
-                .await,
-        );
-    }
-    let calls = world.fleet.calls();
-    scale(&world, 3);
-    ready(&world, 3).await.unwrap();
-    let reported = world.list(EVENTS);
-    let handed = reported.iter().any(|event| {
-        event["note"]
-            .as_str()
-            .is_some_and(|note| note.contains("hands over"))
-    });
-    assert!(
-        handed,
-        "{} calls: {reported:#?}",
-        world.fleet.calls() - calls
-    );
-    assert_eq!((lost(&world).await, pods(&world, CLAIMS).len()), (0, 3));
-}
-
 fn same(reference: &Played, run: Result<Played, String>, what: &str) {
     let run = run.unwrap_or_else(|why| panic!("{what}: {why}"));
     differ_nowhere(&reference.end, &run.end, what);
@@ -425,5 +382,48 @@ mod long {
                 "{by_hand}"
             );
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_transfers_leadership_before_it_is_removed() {
+        let world = World::<Clustered>::with_ready(of(4, false)).await;
+        fill(&world, 2).await;
+        let brokers = Brokers::new(world.fleet.access());
+        let secret = world.get("secrets", "rivven-x-auth");
+        let token: k8s_openapi::ByteString =
+            serde_json::from_value(secret["data"]["token"].clone()).unwrap();
+        let token = Token::new(std::str::from_utf8(&token.0).unwrap()).unwrap();
+        for pod in world.fleet.running() {
+            let address = BrokerAddress {
+                namespace: "default".to_owned(),
+                host: pod.clone(),
+                pod,
+                client_port: 9292,
+                api_port: 9090,
+                tls: None,
+                logins: Vec::new(),
+            };
+            // The current leader accepts the request, and the others reject it.
+            drop(
+                brokers
+                    .transfer_controller(&address, &token, "rivven-x-3")
+                    .await,
+            );
+        }
+        let calls = world.fleet.calls();
+        scale(&world, 3);
+        ready(&world, 3).await.unwrap();
+        let reported = world.list(EVENTS);
+        let handed = reported.iter().any(|event| {
+            event["note"]
+                .as_str()
+                .is_some_and(|note| note.contains("hands over"))
+        });
+        assert!(
+            handed,
+            "{} calls: {reported:#?}",
+            world.fleet.calls() - calls
+        );
+        assert_eq!((lost(&world).await, pods(&world, CLAIMS).len()), (0, 3));
     }
 }

@@ -256,40 +256,47 @@ async fn copies_and_stale_tables_are_reported_without_idle_writes() {
     assert_eq!(message.matches("rivven copy").count(), 4, "{message}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn warnings_comparisons_and_incomplete_tables_of_sinks_are_reported() {
-    let world = running().await;
-    secret(
-        &world,
-        "login",
-        &json!({ "database": "shop", "user": "u", "password": "hunter22" }),
-    );
-    let sink =
-        json!({ "name": "db", "connector": "stdout", "topics": ["*"], "consumerGroup": "g" });
-    apply(
-        &world,
-        &json!({ "sources": [mysql("db", "h")], "sinks": [sink] }),
-    )
-    .await;
-    let compared = |verdict| json!({ "verify": { "verdict": verdict, "message": "of hunter22" } });
-    let warned = json!({ "warnings": [{ "reason": "StreamStalled", "message": "of hunter22" }] });
-    let stale = json!({ "stale_tables": [{ "table": "t", "cause": "of hunter22" }] });
-    for (id, mut report, reason) in [
-        ("source/db", warned, "ConnectorWarning"),
-        ("source/db", compared("differs"), "TablesStale"),
-        ("source/db", compared("unknown"), "ConnectorWarning"),
-        ("source/db", compared("equal"), "AsWanted"),
-        ("sink/db", stale, "TablesStale"),
-    ] {
-        (report["name"], report["status"], report["errors_count"]) =
-            (json!("db"), json!("running"), json!(0));
-        world.fleet.report(id, report);
-        world.pass(100).await;
-        let (status, writes) = (world.status(CONNECTS, "p"), world.log().writes().0.len());
-        assert_eq!(status["reason"], reason, "{status:#}");
-        assert!(status["connectors"].to_string().contains("of [redacted]"));
-        assert!(!status.to_string().contains("hunter22"));
-        world.pass(100).await;
-        assert_eq!(world.log().writes().0.len(), writes);
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn warnings_comparisons_and_incomplete_tables_of_sinks_are_reported() {
+        let world = running().await;
+        secret(
+            &world,
+            "login",
+            &json!({ "database": "shop", "user": "u", "password": "hunter22" }),
+        );
+        let sink =
+            json!({ "name": "db", "connector": "stdout", "topics": ["*"], "consumerGroup": "g" });
+        apply(
+            &world,
+            &json!({ "sources": [mysql("db", "h")], "sinks": [sink] }),
+        )
+        .await;
+        let compared =
+            |verdict| json!({ "verify": { "verdict": verdict, "message": "of hunter22" } });
+        let warned =
+            json!({ "warnings": [{ "reason": "StreamStalled", "message": "of hunter22" }] });
+        let stale = json!({ "stale_tables": [{ "table": "t", "cause": "of hunter22" }] });
+        for (id, mut report, reason) in [
+            ("source/db", warned, "ConnectorWarning"),
+            ("source/db", compared("differs"), "TablesStale"),
+            ("source/db", compared("unknown"), "ConnectorWarning"),
+            ("source/db", compared("equal"), "AsWanted"),
+            ("sink/db", stale, "TablesStale"),
+        ] {
+            (report["name"], report["status"], report["errors_count"]) =
+                (json!("db"), json!("running"), json!(0));
+            world.fleet.report(id, report);
+            world.pass(100).await;
+            let (status, writes) = (world.status(CONNECTS, "p"), world.log().writes().0.len());
+            assert_eq!(status["reason"], reason, "{status:#}");
+            assert!(status["connectors"].to_string().contains("of [redacted]"));
+            assert!(!status.to_string().contains("hunter22"));
+            world.pass(100).await;
+            assert_eq!(world.log().writes().0.len(), writes);
+        }
     }
 }

@@ -83,19 +83,6 @@ async fn a_worker_keeps_running_if_a_policy_refuses_an_inherited_label() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn worker_settings_that_have_started_once_are_never_rolled_back() {
-    let world = with_worker().await;
-    change(&world, &json!({ "image": "localhost/next" }));
-    world.pass(60).await;
-    world
-        .sim
-        .behave_image("localhost/next:latest", Behaviour::ImagePullFails);
-    world.annotate(CONNECTS, "p", "rivven.io/restarted-at", Some("now"));
-    world.pass(700).await;
-    assert_eq!(status(&world)["reason"], "ImagePullFailed");
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_corrected_secret_of_a_failing_connector_applies_within_a_minute() {
     let world = with_worker().await;
     world
@@ -163,5 +150,18 @@ mod long {
             world.pass(60).await;
             assert_eq!(status(&world)["reason"], "AsWanted");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn worker_settings_that_have_started_once_are_never_rolled_back() {
+        let world = with_worker().await;
+        change(&world, &json!({ "image": "localhost/next" }));
+        world.pass(60).await;
+        world
+            .sim
+            .behave_image("localhost/next:latest", Behaviour::ImagePullFails);
+        world.annotate(CONNECTS, "p", "rivven.io/restarted-at", Some("now"));
+        world.pass(700).await;
+        assert_eq!(status(&world)["reason"], "ImagePullFailed");
     }
 }

@@ -55,3 +55,31 @@ spec:
   config:
     # 30 days.
     retentionMs: 2592000000
+---
+apiVersion: rivven.io/v1alpha1
+kind: RivvenConnect
+metadata:
+  name: payments
+  namespace: default
+spec:
+  clusterRef:
+    name: events
+  image: bundled
+  tls:
+    enabled: true
+    issuerRef:
+      name: rivven-ca
+  # Workers have no requests or limits by default. Their memory grows with the number of busy connectors.
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 256Mi
+  sinks:
+    # Replace this sink with yours: it writes every record to the worker's log.
+    - name: log
+      connector: stdout
+      topics: [payments]
+      consumerGroup: log
+      startOffset: earliest

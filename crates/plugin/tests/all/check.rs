@@ -2,7 +2,7 @@
 
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
-use crate::support::{CLUSTERS, SETS, Served, World, change, cluster, released};
+use crate::support::{CLUSTERS, SETS, Served, World, change, cluster, connect, released};
 use crate::terminal::{Output, Terminal};
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
@@ -142,4 +142,38 @@ async fn a_released_broker_passes_the_checks_until_its_disk_fills() {
             &[&format!("{open} open"), &format!("uses {used} of 100Gi")],
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_workers_of_the_cluster_need_resources_in_every_allowed_namespace() {
+    const POINT: &str = "Workers request CPU and memory, and memory has a limit";
+    let shared = json!({ "replicas": 1, "version": "0.0.22", "allowedNamespaces": ["billing"] });
+    let world = World::<Fleet>::with(cluster(&shared)).await;
+    let terminal = Terminal::at(&world.sim);
+    assert!(!terminal.run("check x").out.contains(POINT));
+
+    let sample = include_str!("../../../../deploy/samples/production.yaml");
+    let sample: Vec<Value> = serde_saphyr::from_multiple(sample).unwrap();
+    let sources = json!([{ "name": "a", "connector": "datagen", "topic": "t" }]);
+    let sized = json!({ "sources": sources, "resources": sample[2]["spec"]["resources"] });
+    world.apply_and_settle(connect(&sized)).await;
+    terminal
+        .run("check x")
+        .assert(1, &[&format!("[x] {POINT}")]);
+
+    world.sim.apply(
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "billing" } }),
+    );
+    let mut other = connect(&json!({ "sources": sources }));
+    other["metadata"]["namespace"] = json!("billing");
+    other["spec"]["clusterRef"]["namespace"] = json!("default");
+    world.apply_and_settle(other).await;
+    terminal
+        .run("check x")
+        .assert(1, &[&format!("[ ] {POINT}"), "RivvenConnect billing/p."]);
+
+    terminal.forbid(&["/apis/rivven.io/v1alpha1/namespaces/billing"]);
+    terminal
+        .run("check x")
+        .assert(1, &[&format!("[?] {POINT}"), "connects of billing"]);
 }

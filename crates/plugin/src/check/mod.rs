@@ -1,5 +1,7 @@
 //! `kubectl rivven check`: a checklist of what a cluster needs for production.
 
+mod workers;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -16,6 +18,7 @@ use rivven_operator::broker::{capabilities, capabilities_of};
 use rivven_operator::names;
 use serde_json::Value;
 
+use self::workers::Workers;
 use crate::args::NameArgs;
 use crate::rehearsal::last_rehearsal;
 use crate::server::{Error, Server, Target, typed};
@@ -87,6 +90,7 @@ struct Seen {
     /// Whether the brokers' `NetworkPolicy` exists.
     fenced: bool,
     backups: Vec<Value>,
+    workers: Workers,
     /// The brokers' zones. `None` if the user may not read them.
     zones: Option<BTreeSet<String>>,
 }
@@ -94,6 +98,17 @@ struct Seen {
 impl Seen {
     fn spec(&self) -> &RivvenClusterSpec {
         self.accepted.as_ref().unwrap_or(&self.cluster.spec)
+    }
+
+    /// Whether the cluster asks for another spec than the one in force.
+    fn has_newer_spec(&self) -> bool {
+        let mut requested = self.cluster.spec.clone();
+        // The operator replaces the default image, which is not published.
+        let defaults = serde_json::from_str::<RivvenClusterSpec>("{}");
+        if defaults.is_ok_and(|defaults| defaults.image == requested.image) {
+            requested.image.clone_from(&self.spec().image);
+        }
+        requested != *self.spec()
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -121,7 +136,14 @@ impl Seen {
 pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
     let seen = look(&server, &args.name).await?;
-    let groups = [availability, storage, security, operation, recovery];
+    let groups = [
+        availability,
+        storage,
+        security,
+        operation,
+        pipelines,
+        recovery,
+    ];
     let points: Vec<Point> = groups.iter().flat_map(|group| group(&seen)).collect();
     let count = |mark| points.iter().filter(|point| point.mark == mark).count();
     let strong = Style::new().bold();
@@ -133,11 +155,7 @@ pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
         count(Mark::Open),
         count(Mark::Unseen),
     );
-    if seen
-        .accepted
-        .as_ref()
-        .is_some_and(|accepted| *accepted != seen.cluster.spec)
-    {
+    if seen.has_newer_spec() {
         text.push_str(&wrapped(
             "",
             "The newest spec is not in force: the last accepted spec is checked.",
@@ -179,12 +197,18 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
         .filter_map(brokers::node)
         .all(|node| reported.contains_key(node));
     let zones = are_known.then(|| reported.into_values().flatten().collect());
+    let allowed = &accepted
+        .as_ref()
+        .unwrap_or(&cluster.spec)
+        .allowed_namespaces;
+    let workers = Workers::of(server, &cluster, allowed).await;
     Ok(Seen {
         cluster,
         accepted,
         pods,
         fenced,
         backups,
+        workers,
         zones,
     })
 }
@@ -369,18 +393,7 @@ fn operation(seen: &Seen) -> Vec<Point> {
     vec![
         Point::new(
             "Brokers request CPU and memory, and memory has a limit",
-            all(|container| {
-                let resources = container.resources.as_ref();
-                let requests = |what| {
-                    resources
-                        .and_then(|r| r.requests.as_ref())
-                        .is_some_and(|of| of.contains_key(what))
-                };
-                let limited = resources
-                    .and_then(|r| r.limits.as_ref())
-                    .is_some_and(|of| of.contains_key("memory"));
-                requests("cpu") && requests("memory") && limited
-            }),
+            all(has_resources),
             "Set resources.requests and resources.limits.",
         )
         .of_brokers(any_runs),
@@ -407,6 +420,37 @@ fn operation(seen: &Seen) -> Vec<Point> {
             "Alert on the phase Degraded, which the operator's metrics report.",
         ),
     ]
+}
+
+fn has_resources(container: &Container) -> bool {
+    let resources = container.resources.clone().unwrap_or_default();
+    let requests = resources.requests.unwrap_or_default();
+    let limits = resources.limits.unwrap_or_default();
+    requests.contains_key("cpu") && requests.contains_key("memory") && limits.contains_key("memory")
+}
+
+fn pipelines(seen: &Seen) -> Vec<Point> {
+    const WHAT: &str = "Workers request CPU and memory, and memory has a limit";
+    let Workers { containers, unread } = &seen.workers;
+    let lacking: BTreeSet<_> = containers
+        .iter()
+        .filter(|(_, container)| !has_resources(container))
+        .map(|(connect, _)| connect.as_str())
+        .collect();
+    if lacking.is_empty() && !unread.is_empty() {
+        let advice = format!(
+            "The connects of {} could not be read: ask an administrator.",
+            unread.join(", ")
+        );
+        return vec![Point::unseen(WHAT, advice)];
+    }
+    if containers.is_empty() {
+        return Vec::new();
+    }
+    let lacking = Vec::from_iter(lacking).join(", ");
+    let advice =
+        format!("Set resources.requests and resources.limits of the RivvenConnect {lacking}.");
+    vec![Point::new(WHAT, lacking.is_empty(), advice)]
 }
 
 fn recovery(seen: &Seen) -> Vec<Point> {

@@ -1,0 +1,67 @@
+//! Reads the workers of a cluster, in every namespace that may use it.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+use rivven_operator::api::{RivvenCluster, RivvenConnect};
+use rivven_operator::names;
+
+use crate::brokers;
+use crate::server::{Server, name_of};
+
+#[derive(Default)]
+pub(super) struct Workers {
+    /// The container of each worker, with `NAMESPACE/NAME` of its connect. Unlike a spec, it has the
+    /// defaults of a `LimitRange`.
+    pub(super) containers: Vec<(String, Container)>,
+    /// The namespaces that could not be read.
+    pub(super) unread: Vec<String>,
+}
+
+impl Workers {
+    pub(super) async fn of(server: &Server, cluster: &RivvenCluster, allowed: &[String]) -> Self {
+        let mut workers = Self::default();
+        let namespaces: BTreeSet<_> = allowed.iter().chain([&server.namespace]).collect();
+        for namespace in namespaces {
+            let namespace = (namespace != "*").then_some(namespace.as_str());
+            if workers.read(server, cluster, namespace).await.is_err() {
+                workers
+                    .unread
+                    .push(namespace.unwrap_or("all namespaces").to_owned());
+            }
+        }
+        workers
+    }
+
+    async fn read(
+        &mut self,
+        server: &Server,
+        cluster: &RivvenCluster,
+        namespace: Option<&str>,
+    ) -> Result<(), kube::Error> {
+        let all = ListParams::default();
+        for connect in server.list::<RivvenConnect>(namespace, &all).await? {
+            let home = connect["metadata"]["namespace"]
+                .as_str()
+                .unwrap_or_default();
+            let target = &connect["spec"]["clusterRef"];
+            if target["name"] != cluster.name_any()
+                || target["namespace"].as_str().unwrap_or(home) != server.namespace
+            {
+                continue;
+            }
+            let name = name_of(&connect);
+            let labels = format!("{}={name},{}", names::CONNECT, names::WORKER);
+            let pods = Api::<Pod>::namespaced(server.client.clone(), home);
+            for pod in pods.list(&all.clone().labels(&labels)).await? {
+                if let Some(container) = brokers::container(&pod, names::CONTAINER) {
+                    self.containers
+                        .push((format!("{home}/{name}"), container.clone()));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -12,13 +12,19 @@ FROM source AS build
 # What was compiled is kept between builds. The crates of this repository are compiled each time: cargo recognizes changes by time,
 # and the files of another branch may be older than what was made of this one.
 # Cargo's own lock is outside the mounts, so builds for one architecture take turns, and each architecture has its own caches.
+# `cargo auditable` puts the list of its crates into each program. The quick build does not wait for that tool.
 ARG TARGETARCH
 ARG PROFILE=release
 RUN --mount=type=cache,id=rivven-registry-$TARGETARCH,sharing=locked,target=/usr/local/cargo/registry \
     --mount=type=cache,id=rivven-target-$TARGETARCH,sharing=locked,target=/target \
     find . \( -name lib.rs -o -name main.rs \) -exec touch {} + && \
     target="$(rustc --print host-tuple)" && \
-    cargo build --profile "$PROFILE" --locked --package rivven-operator --package rivven-backup --package rivven-proxy --package rivven-wal-trimmer \
+    cargo=cargo && \
+    if [ "$PROFILE" != dev ]; then \
+      RUSTFLAGS='' cargo install cargo-auditable --version 0.7.7 --locked --debug --root /target/tools && \
+      cargo="/target/tools/bin/cargo-auditable auditable"; \
+    fi && \
+    $cargo build --profile "$PROFILE" --locked --package rivven-operator --package rivven-backup --package rivven-proxy --package rivven-wal-trimmer \
       --package rivven-worker --target "$target" --target-dir /target && \
     cd "/target/$target/$([ "$PROFILE" = dev ] && echo debug || echo "$PROFILE")" && \
     cp rivven-operator rivven-backup rivven-proxy rivven-wal-trimmer rivven-worker /

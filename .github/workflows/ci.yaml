@@ -80,9 +80,10 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-      - run: cargo build --release --locked --target "$TARGET" --package kubectl-rivven
+      - run: RUSTFLAGS='' cargo install cargo-auditable --version 0.7.7 --locked --debug
+      - run: cargo auditable build --release --locked --target "$TARGET" --package kubectl-rivven
         if: runner.os == 'macOS'
-      - run: cargo build --release --locked --target "$TARGET" --package rivven-operator --package rivven-backup --package rivven-proxy --package rivven-wal-trimmer --package rivven-worker --package kubectl-rivven
+      - run: cargo auditable build --release --locked --target "$TARGET" --package rivven-operator --package rivven-backup --package rivven-proxy --package rivven-wal-trimmer --package rivven-worker --package kubectl-rivven
         if: runner.os == 'Linux'
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
@@ -111,6 +112,8 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           path: programs
+      - name: The changelog has the version of the tag
+        run: grep -qxF "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
       - run: cargo xtask advisories
       - run: cargo xtask release --programs programs --out release --registry "ghcr.io/$GITHUB_REPOSITORY_OWNER" --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
@@ -127,6 +130,7 @@ jobs:
       contents: write # the release and its files
       packages: write # image and charts
       id-token: write # the identity that signs
+      attestations: write # provenance
     steps:
       # An image name has no capitals.
       - run: echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
@@ -136,6 +140,7 @@ jobs:
           path: release
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - name: Publish the images
+        id: images
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
@@ -148,7 +153,22 @@ jobs:
             done
             podman manifest push --all --digestfile digest "$name" "docker://$REGISTRY/$name:$version"
             cosign sign --yes "$REGISTRY/$name@$(cat digest)"
+            cosign attest --yes --type cyclonedx --predicate "release/$name-$version-image.cdx.json" "$REGISTRY/$name@$(cat digest)"
+            echo "$name=$(cat digest)" >>"$GITHUB_OUTPUT"
           done
+      - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-name: ${{ env.REGISTRY }}/rivven-operator
+          subject-digest: ${{ steps.images.outputs.rivven-operator }}
+          push-to-registry: true
+      - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-name: ${{ env.REGISTRY }}/rivven-worker
+          subject-digest: ${{ steps.images.outputs.rivven-worker }}
+          push-to-registry: true
+      - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-path: release/*
       - name: Publish charts and files
         env:
           GH_TOKEN: ${{ github.token }}

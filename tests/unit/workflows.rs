@@ -44,6 +44,26 @@ fn actions_and_the_base_image_are_pinned_by_hash() {
 }
 
 #[test]
+fn both_images_get_an_sbom_and_provenance() {
+    assert!(CI.contains("cosign attest --yes --type cyclonedx"));
+    for image in ["rivven-operator", "rivven-worker"] {
+        let digest = format!("subject-digest: ${{{{ steps.images.outputs.{image} }}}}");
+        assert!(CI.contains(&digest), "{digest}");
+    }
+}
+
+#[test]
+fn every_release_build_uses_the_same_cargo_auditable() {
+    let tools = include_str!("../../xtask/src/tools.rs");
+    let (_, rest) = tools.split_once("const CARGO_AUDITABLE").unwrap();
+    let version = rest.split('"').nth(1).unwrap();
+    for file in [CI, include_str!("../../Dockerfile")] {
+        assert!(file.contains(&format!("cargo-auditable --version {version} ")));
+        assert!(!file.contains(" cargo build"));
+    }
+}
+
+#[test]
 fn advisories_are_checked_on_a_schedule() {
     assert!(ADVISORIES.contains("- cron:") && ADVISORIES.contains("cargo xtask advisories"));
 }

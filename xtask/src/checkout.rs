@@ -1,7 +1,7 @@
-//! Builds this checkout. Everything shares the build of `cargo test`, except for long suites and
-//! measurements, which are optimized and static.
+//! Builds this checkout. Everything shares the build of `cargo test`, except for long suites, which are
+//! optimized and static, and the one release build, which is both published and measured.
 //!
-//! No command selects a package, because cargo would then choose other features and compile everything again.
+//! No other build selects a package, because cargo would then choose other features and compile everything again.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -9,13 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 
-use crate::paths;
+use crate::linking::{STATIC, TARGET, statically};
 use crate::progress::step;
 use crate::shell::{Run, program};
-
-pub(crate) const TARGET: &str = "x86_64-unknown-linux-gnu";
-/// Static programs, for images that hold nothing else.
-pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
+use crate::{images, paths, tools};
 
 static IS_OPTIMIZED: AtomicBool = AtomicBool::new(false);
 static RELEASED: OnceLock<PathBuf> = OnceLock::new();
@@ -23,11 +20,6 @@ static RELEASED: OnceLock<PathBuf> = OnceLock::new();
 /// Selects the optimized profile. Call it before the first build.
 pub(crate) fn optimize() {
     IS_OPTIMIZED.store(true, Ordering::Relaxed);
-}
-
-/// Makes a cargo command build static programs.
-pub(crate) fn statically(cargo: Run) -> Run {
-    cargo.args(["--target", TARGET]).env("RUSTFLAGS", STATIC)
 }
 
 /// A cargo command for all packages of this checkout.
@@ -57,38 +49,64 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
 pub(crate) fn folder() -> PathBuf {
     let xtask = std::env::current_exe().unwrap_or_default();
     if IS_OPTIMIZED.load(Ordering::Relaxed) {
-        static_folder("local")
+        static_folder(TARGET, "local")
     } else {
         xtask.parent().map(Path::to_owned).unwrap_or_default()
     }
 }
 
-fn static_folder(profile: &str) -> PathBuf {
+fn static_folder(platform: &str, profile: &str) -> PathBuf {
     let xtask = std::env::current_exe().unwrap_or_default();
     let target = xtask.ancestors().nth(2).unwrap_or(&xtask);
-    target.join(TARGET).join(profile)
+    target.join(platform).join(profile)
 }
 
 /// The path of a built program.
 pub(crate) fn path(name: &str) -> PathBuf {
-    let released = RELEASED.get().filter(|released| released.ends_with(name));
-    released.cloned().unwrap_or_else(|| folder().join(name))
+    match RELEASED.get() {
+        Some(released) if shipped().any(|it| it == name) => released.join(name),
+        _ => folder().join(name),
+    }
 }
 
-/// Builds a program with the release profile, which takes minutes.
-pub(crate) fn released(name: &str) -> Result<PathBuf> {
-    step(&format!("building {name} as it is released"), || {
-        let build = statically(program("cargo").args(["build", "--release", "--locked"]));
-        let build = build.args(["--package", name, "--bin", name]);
-        build.dir(paths::root()).quiet()
+/// The programs of a release.
+pub(crate) fn shipped() -> impl Iterator<Item = &'static str> {
+    ["rivven-operator", "kubectl-rivven"]
+        .into_iter()
+        .chain(images::BESIDE_OPERATOR)
+}
+
+/// The Rust target of this machine.
+pub(crate) fn host() -> Result<String> {
+    let rustc = program("rustc").args(["--print", "host-tuple"]);
+    Ok(rustc.dir(paths::root()).read()?.trim().to_owned())
+}
+
+/// Builds the programs as they are released, and returns their folder. They are built together, because
+/// each alone would get other features of its dependencies, and so be another program.
+pub(crate) fn released() -> Result<PathBuf> {
+    let host = host()?;
+    let build = program(tools::cargo_auditable()?)
+        .args([
+            "auditable",
+            "build",
+            "--release",
+            "--locked",
+            "--target",
+            &host,
+        ])
+        .args(shipped().flat_map(|name| ["--package", name]))
+        .env("RUSTFLAGS", STATIC)
+        .dir(paths::root());
+    step("building the programs as they are released", || {
+        build.quiet()
     })?;
-    Ok(static_folder("release").join(name))
+    Ok(static_folder(&host, "release"))
 }
 
-/// Builds the released operator, and makes [`path`] return it from now on.
+/// Builds the released programs, and makes [`path`] return them from now on.
 pub(crate) fn use_released() -> Result<()> {
-    let operator = released("rivven-operator")?;
-    println!("the release build has {} bytes", operator.metadata()?.len());
-    RELEASED.get_or_init(|| operator);
+    let folder = released()?;
+    RELEASED.get_or_init(|| folder);
     Ok(())
 }

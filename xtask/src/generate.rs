@@ -1,5 +1,5 @@
 //! Writes the generated files. One of the operator's tests generates the CRDs and the reference docs,
-//! and Helm renders the plain manifests.
+//! one of the plugin's draws the README's picture, and Helm renders the plain manifests.
 
 use std::fs;
 
@@ -9,21 +9,27 @@ use crate::shell::program;
 use crate::{checkout, paths, tools};
 
 /// The oldest supported Kubernetes. By default, Helm would assume an even older one.
-const OLDEST: &str = "1.28.0";
+pub(crate) const OLDEST: &str = "1.28.0";
 /// The manifests that install the operator without Helm.
 pub(crate) const MANIFESTS: &str = "deploy/operator/operator.yaml";
 const MONITORING: &str = "deploy/monitoring/kubernetes.yaml";
 
 /// Writes the generated files, or with `check` fails if one is not current.
 pub(crate) fn run(check: bool) -> Result<()> {
-    let test =
-        checkout::cargo("test").args(["--quiet", "--test=generated_files", "--", "--nocapture"]);
-    if check {
-        test
-    } else {
-        test.env("UPDATE_GENERATED", "1")
+    for tests in [
+        &["--test=generated_files"][..],
+        &["--test=plugin", "readme::the_picture"],
+    ] {
+        let test = checkout::cargo("test")
+            .args(tests)
+            .args(["--quiet", "--", "--nocapture"]);
+        if check {
+            test
+        } else {
+            test.env("UPDATE_GENERATED", "1")
+        }
+        .show()?;
     }
-    .show()?;
     // The manifests come last, because the chart includes the CRDs.
     manifests_are_current(check)
 }

@@ -11,6 +11,7 @@ mod generate;
 mod guards;
 mod images;
 mod kubernetes;
+mod linking;
 mod paths;
 mod processes;
 mod progress;
@@ -92,7 +93,7 @@ enum Task {
     E2e {
         /// Runs only the tests whose name contains one of these: a file, as `rollout::`, or a test.
         names: Vec<String>,
-        /// Uses the release build of the operator, which takes minutes to compile.
+        /// Uses the release build, which takes minutes to compile.
         #[arg(long)]
         release: bool,
     },
@@ -113,7 +114,11 @@ enum Task {
         gigabytes: u32,
     },
     /// Measures how fast a CDC source copies and streams, beside bare connections to the broker.
-    Benchmark,
+    Benchmark {
+        /// Measures only `pack_changes`. That needs no bare connections, and so no optimized build of the tests.
+        #[arg(long)]
+        packs: bool,
+    },
     /// Measures requests, time and scale, and writes them to `docs/reference/performance.md`.
     Measure {
         /// Parts (`requests`, `time`, `scale`) and options. `-- --help` lists them.
@@ -143,7 +148,7 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
-    /// Writes everything that is published into one folder.
+    /// Writes everything that is published into one folder, and checks it.
     Release {
         /// A new or empty folder, instead of `target/release-assets`.
         #[arg(long, value_name = "DIR")]
@@ -176,17 +181,15 @@ impl Task {
         }
     }
 
-    /// Whether the task measures, or runs for long enough that optimizing saves time.
+    /// Whether the task compares with the speed of a test program, or runs for long enough that optimizing saves time.
     const fn is_optimized(&self) -> bool {
         matches!(
             self,
             Self::Test { long: Some(_), .. }
                 | Self::E2e { release: true, .. }
-                | Self::Benchmark
+                | Self::Benchmark { packs: false }
                 | Self::Many { .. }
                 | Self::Soak { .. }
-                | Self::Measure { .. }
-                | Self::Renew
         )
     }
 }
@@ -227,7 +230,7 @@ fn run(task: Task) -> Result<()> {
         }
         Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes, true),
-        Task::Benchmark => test::benchmark(),
+        Task::Benchmark { packs } => test::benchmark(packs),
         Task::Measure { args } => test::end_to_end::measure(&args),
         Task::Renew => test::end_to_end::renew(),
         Task::Oldest => test::end_to_end::oldest(),

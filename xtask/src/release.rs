@@ -3,10 +3,12 @@
 
 mod archive;
 mod assets;
+mod check;
 mod contents;
 mod destination;
 mod image;
 mod krew;
+mod schemas;
 
 use std::fmt::Write;
 use std::fs;
@@ -14,14 +16,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use self::assets::{Assets, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION, WORKER};
+use self::assets::{Assets, CRDS, IMAGES, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION};
 pub(crate) use self::destination::Destination;
-use crate::images::BESIDE_OPERATOR;
-use crate::progress::step;
 use crate::shell::program;
 use crate::{checkout, generate, paths, tools};
 
-/// Writes the release to `out`. Takes the programs from `programs`, or builds them for this machine.
+/// Writes the release to `out`, and checks it. Takes the programs from `programs`, or builds them for this machine.
 pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>, to: &Destination) -> Result<()> {
     let out = empty(out)?;
     generate::manifests_are_current(true)?;
@@ -30,15 +30,15 @@ pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>, to: &Destinatio
         None => vec![build()?],
     };
     let mut assets = for_all_machines(&out, to)?;
-    for (platform, folder) in built {
-        assets.insert(platform.plugin(), plugin(&folder)?);
+    let scratch = out.join("scratch");
+    fs::create_dir(&scratch)?;
+    assets.extend(schemas::of(&crd_files()?, &scratch)?);
+    for (platform, folder) in &built {
+        assets.insert(platform.plugin(), plugin(folder)?);
         if platform.os == "linux" {
-            for (name, others) in [(OPERATOR, &BESIDE_OPERATOR[..]), (WORKER, &[])] {
-                let image = image::archive(platform.arch, &folder, name, others, to)?;
-                assets.insert(
-                    format!("{name}-{VERSION}-image-{}.tar", platform.arch),
-                    image,
-                );
+            for (name, others) in IMAGES {
+                let image = image::archive(platform.arch, folder, name, others, to)?;
+                assets.insert(platform.image(name), image);
             }
         }
     }
@@ -53,6 +53,11 @@ pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>, to: &Destinatio
         fs::write(out.join(name), content)?;
         println!("{:>7} KiB  {name}", content.len().div_ceil(1024));
     }
+    check::charts(&out, to)?;
+    for (platform, _) in &built {
+        check::programs(&out, platform, &scratch)?;
+    }
+    fs::remove_dir_all(scratch)?;
     println!("wrote {}", out.display());
     for platform in PLATFORMS
         .iter()
@@ -87,7 +92,7 @@ fn empty(out: Option<PathBuf>) -> Result<PathBuf> {
 fn for_all_machines(out: &Path, to: &Destination) -> Result<Assets> {
     let manifests = fs::read_to_string(paths::root().join(generate::MANIFESTS))?;
     let mut assets = Assets::from([
-        ("rivven-crds.yaml".to_owned(), crds()?.into_bytes()),
+        (CRDS.to_owned(), crds()?.into_bytes()),
         (
             "rivven-operator.yaml".to_owned(),
             to.rename(&manifests).into_bytes(),
@@ -97,26 +102,32 @@ fn for_all_machines(out: &Path, to: &Destination) -> Result<Assets> {
         assets.insert(format!("{name}-{VERSION}.tgz"), chart(name, out, to)?);
     }
     let metadata = contents::metadata()?;
-    for name in programs() {
+    for name in checkout::shipped() {
         assets.insert(
             format!("{name}-{VERSION}.cdx.json"),
-            contents::of(name, &metadata)?,
+            contents::of(name, &[], &metadata)?,
+        );
+    }
+    for (name, others) in IMAGES {
+        assets.insert(
+            format!("{name}-{VERSION}-image.cdx.json"),
+            contents::of(name, others, &metadata)?,
         );
     }
     Ok(assets)
 }
 
-fn programs() -> impl Iterator<Item = &'static str> {
-    [OPERATOR, PLUGIN].into_iter().chain(BESIDE_OPERATOR)
-}
-
-fn crds() -> Result<String> {
+fn crd_files() -> Result<Vec<PathBuf>> {
     let folder = fs::read_dir(paths::root().join("deploy/crds"))?;
     let mut files: Vec<_> = folder
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<_>>()?;
     files.sort();
-    files.iter().try_fold(String::new(), |crds, file| {
+    Ok(files)
+}
+
+fn crds() -> Result<String> {
+    crd_files()?.iter().try_fold(String::new(), |crds, file| {
         Ok(crds + "---\n" + &fs::read_to_string(file)?)
     })
 }
@@ -138,40 +149,10 @@ fn built_elsewhere(folder: &Path) -> Result<Vec<(&'static Platform, PathBuf)>> {
 
 /// Builds the programs for this machine.
 fn build() -> Result<(&'static Platform, PathBuf)> {
-    let host = program("rustc")
-        .args(["--print", "host-tuple"])
-        .dir(paths::root())
-        .read()?;
-    let platform = PLATFORMS
-        .iter()
-        .find(|platform| platform.target == host.trim());
-    let platform = platform.with_context(|| format!("nothing is released for {}", host.trim()))?;
-    step(
-        "building the programs as they are released, which takes minutes",
-        || {
-            let build = program("cargo").args([
-                "build",
-                "--release",
-                "--quiet",
-                "--locked",
-                "--target",
-                platform.target,
-            ]);
-            let build = build.args(programs().flat_map(|name| ["--package", name]));
-            build
-                .env("RUSTFLAGS", checkout::STATIC)
-                .dir(paths::root())
-                .show()
-        },
-    )?;
-    let folder = paths::root()
-        .join("target")
-        .join(platform.target)
-        .join("release");
-    if program(folder.join(OPERATOR)).arg("crd").read()? != crds()? {
-        bail!("stale: deploy/crds\nrun `cargo xtask generate` and commit what it writes");
-    }
-    Ok((platform, folder))
+    let host = checkout::host()?;
+    let platform = PLATFORMS.iter().find(|platform| platform.target == host);
+    let platform = platform.with_context(|| format!("nothing is released for {host}"))?;
+    Ok((platform, checkout::released()?))
 }
 
 /// Packages a chart with Helm, removes timestamps, and sets the release's registry in the chart's values.

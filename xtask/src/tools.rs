@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
 use crate::progress::step;
 use crate::shell::program;
-use crate::{checkout, debian, paths, ready_made};
+use crate::{debian, linking, paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
 const KUBERNETES: &str = "1.34.4";
@@ -21,6 +21,8 @@ const KUBERNETES: &str = "1.34.4";
 pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
 const CARGO_DENY: &str = "0.20.2";
+/// The Dockerfile and the workflow install the same version.
+const CARGO_AUDITABLE: &str = "0.7.7";
 
 /// The Go module of everything that the local Kubernetes runs. In a single module, shared
 /// dependencies have one version and are compiled once.
@@ -431,7 +433,7 @@ fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> 
     let install = if opt_level == "0" {
         install
     } else {
-        checkout::statically(install)
+        linking::statically(install)
     };
     let what = format!("building the released {package} {BROKER}");
     step(&what, || install.quiet())?;
@@ -444,40 +446,34 @@ pub(crate) fn cargo_deny() -> Result<PathBuf> {
     if ready_made::install(&bin, name, &["cargo-deny=0.19.0"], &[name])? {
         return Ok(bin.join(name));
     }
+    cargo_tool(name, CARGO_DENY)
+}
+
+/// `cargo auditable`, which puts the list of its crates into each program.
+pub(crate) fn cargo_auditable() -> Result<PathBuf> {
+    cargo_tool("cargo-auditable", CARGO_AUDITABLE)
+}
+
+/// Builds a tool from its published crate. Cargo does nothing if that version is installed.
+fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     let root = paths::cache()?.join(name);
-    let binary = root.join("bin/cargo-deny");
-    if program(&binary)
-        .arg("--version")
-        .read()
-        .is_ok_and(|version| version.trim().ends_with(CARGO_DENY))
-    {
-        return Ok(binary);
-    }
-    step(
-        "building cargo-deny, about 2 minutes the first time",
-        || {
-            // Use a debug build: the release profile has slow link-time optimization, and the check
-            // takes seconds either way.
-            let install = program("cargo")
-                .args([
-                    "install",
-                    "cargo-deny",
-                    "--version",
-                    CARGO_DENY,
-                    "--locked",
-                    "--force",
-                    "--debug",
-                    "--root",
-                ])
-                .arg(&root);
-            let install = install.env("CARGO_PROFILE_DEV_DEBUG", "0");
-            install
-                .env("CARGO_TARGET_DIR", root.join("target"))
-                .dir("/")
-                .quiet()
-        },
-    )?;
-    Ok(binary)
+    // Optimizing would take minutes, and the tools run for seconds either way.
+    let install = program("cargo")
+        .args([
+            "install",
+            name,
+            "--version",
+            version,
+            "--locked",
+            "--debug",
+            "--root",
+        ])
+        .arg(&root)
+        .env("CARGO_PROFILE_DEV_DEBUG", "0")
+        .env("CARGO_TARGET_DIR", root.join("target"))
+        .dir("/");
+    step(&format!("installing {name} {version}"), || install.quiet())?;
+    Ok(root.join("bin").join(name))
 }
 
 /// A short hash.

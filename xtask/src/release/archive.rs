@@ -36,9 +36,13 @@ pub(super) fn gzip(content: &[u8]) -> Result<Vec<u8>> {
     Ok(packed.finish()?)
 }
 
-/// Returns the files of an archive that another program created, without their timestamps.
+/// Returns the files of a compressed archive, without their timestamps and permissions.
 pub(super) fn unpack(packed: &[u8]) -> Result<Vec<File>> {
-    let mut archive = tar::Archive::new(GzDecoder::new(packed));
+    untar(GzDecoder::new(packed))
+}
+
+pub(super) fn untar(content: impl Read) -> Result<Vec<File>> {
+    let mut archive = tar::Archive::new(content);
     let mut files = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry?;

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use crate::images::BESIDE_OPERATOR;
+
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(super) const OPERATOR: &str = "rivven-operator";
 pub(super) const PLUGIN: &str = "kubectl-rivven";
-pub(super) const WORKER: &str = "rivven-worker";
+pub(super) const CRDS: &str = "rivven-crds.yaml";
+/// The entrypoint of each image, which is also its name, and its other programs.
+pub(super) const IMAGES: [(&str, &[&str]); 2] =
+    [(OPERATOR, &BESIDE_OPERATOR), ("rivven-worker", &[])];
 
 /// Content by file name.
 pub(super) type Assets = BTreeMap<String, Vec<u8>>;
@@ -41,6 +46,10 @@ pub(super) const PLATFORMS: [Platform; 4] = [
 ];
 
 impl Platform {
+    pub(super) fn image(&self, name: &str) -> String {
+        format!("{name}-{VERSION}-image-{}.tar", self.arch)
+    }
+
     pub(super) fn plugin(&self) -> String {
         format!("{PLUGIN}-{VERSION}-{}-{}.tar.gz", self.os, self.arch)
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use crate::checkout::TARGET;
+use crate::linking::TARGET;
 use crate::paths;
 use crate::shell::program;
 
@@ -22,18 +22,23 @@ pub(super) fn metadata() -> Result<Value> {
     Ok(serde_json::from_str(&metadata.dir(paths::root()).read()?)?)
 }
 
-/// Returns the SBOM of the crates that are linked into a program of this repository.
-pub(super) fn of(name: &str, metadata: &Value) -> Result<Vec<u8>> {
+/// Returns the SBOM of the crates that are linked into a program of this repository, and into the
+/// `others` of its image.
+pub(super) fn of(name: &str, others: &[&str], metadata: &Value) -> Result<Vec<u8>> {
     let packages: BTreeMap<&str, &Value> = by_id(&metadata["packages"]);
-    let needs: BTreeMap<&str, Vec<&str>> = by_id(&metadata["resolve"]["nodes"])
+    let mut needs: BTreeMap<&str, Vec<&str>> = by_id(&metadata["resolve"]["nodes"])
         .into_iter()
         .map(|(id, node)| (id, needed(node)))
         .collect();
-    let (root, _) = packages
-        .iter()
-        .find(|(_, package)| package["name"] == name)
-        .context("no such program")?;
-    let (mut parts, mut open) = (BTreeSet::new(), vec![*root]);
+    let find = |name: &str| {
+        let found = packages.iter().find(|(_, package)| package["name"] == name);
+        found.map(|(id, _)| *id).context("no such program")
+    };
+    let root = find(name)?;
+    for other in others {
+        needs.entry(root).or_default().push(find(other)?);
+    }
+    let (mut parts, mut open) = (BTreeSet::new(), vec![root]);
     while let Some(id) = open.pop() {
         if parts.insert(id) {
             open.extend(&needs[id]);
@@ -45,7 +50,7 @@ pub(super) fn of(name: &str, metadata: &Value) -> Result<Vec<u8>> {
     });
     let components = parts
         .iter()
-        .filter(|id| *id != root)
+        .filter(|id| **id != root)
         .map(|id| component("library", packages[id]));
     Ok(serde_json::to_vec_pretty(&json!({
         "bomFormat": "CycloneDX",

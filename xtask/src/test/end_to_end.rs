@@ -155,7 +155,7 @@ pub(crate) fn oldest() -> Result<()> {
 
 /// Runs only the benchmark with many topics.
 pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
-    let operator = checkout::released("rivven-operator")?;
+    let operator = checkout::released()?.join("rivven-operator");
     CLUSTER.up_with_test_broker()?;
     CLUSTER.load_operator(&operator)?;
     checkout::build(&["many"])?;
@@ -192,7 +192,7 @@ pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
 
 /// Runs the measurements of `docs/reference/performance.md` with the release build, on a new Kubernetes.
 pub(crate) fn measure(args: &[String]) -> Result<()> {
-    checkout::build(&[&["measure", "volumes"], &images::BESIDE_OPERATOR[..]].concat())?;
+    checkout::build(&["measure"])?;
     renew()?;
     let release = Release::selected().to_possible_value();
     let release = release.context("the name of the Kubernetes release")?;
@@ -222,7 +222,7 @@ fn page_for(args: &[String]) -> Result<PathBuf> {
     Ok(copy)
 }
 
-/// Recreates the tests' Kubernetes cluster, with the operator's release build.
+/// Recreates the tests' Kubernetes cluster, with the release build.
 pub(crate) fn renew() -> Result<()> {
     checkout::use_released()?;
     CLUSTER.down()?;

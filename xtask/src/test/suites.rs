@@ -130,7 +130,7 @@ impl Suite {
                 ("bounds without a cluster", || {
                     bounds(|it| it.needs != Needs::Kubernetes)
                 }),
-                ("benchmark of sources", || benchmark().map(|()| ONE)),
+                ("benchmark of sources", || benchmark(false).map(|()| ONE)),
             ],
             Self::ClusterBenchmarks => vec![("bounds on Kubernetes", || {
                 checkout::use_released()?;
@@ -197,19 +197,25 @@ fn bounds(has_program: fn(&Program) -> bool) -> Result<Tally> {
 }
 
 /// Measures the rate of a CDC source, with the release build of the worker and an optimized broker.
-pub(crate) fn benchmark() -> Result<()> {
+pub(crate) fn benchmark(only_packs: bool) -> Result<()> {
+    let tests = if only_packs {
+        "source_benchmark::long::a_packing_source"
+    } else {
+        "source_benchmark::"
+    };
+    let released = checkout::released()?;
     debian::install(debian::FOR_PIPELINES)?;
     programs::build(is_worker, true)?
         .pop()
         .context("the worker's tests")?
         .run()
-        .args(["source_benchmark::", "--nocapture", "--test-threads=1"])
+        .args([tests, "--nocapture", "--test-threads=1"])
         .env("RIVVEN_BENCHMARK", "1")
         .env(EXACT_BOUNDS, "1")
         .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
-        .env("RIVVEN_PROXY", checkout::released("rivven-proxy")?)
-        .env("RIVVEN_BACKUP", checkout::released("rivven-backup")?)
-        .env("RIVVEN_WORKER", checkout::released("rivven-worker")?)
+        .env("RIVVEN_PROXY", released.join("rivven-proxy"))
+        .env("RIVVEN_BACKUP", released.join("rivven-backup"))
+        .env("RIVVEN_WORKER", released.join("rivven-worker"))
         .show()
 }
 

@@ -33,8 +33,37 @@ fn printed(command: &mut Command) -> String {
     printed
 }
 
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// A tool that `cargo xtask` has installed.
+fn tool(name: &str) -> Command {
+    Command::new(xtask_preflight::cache().unwrap().join("bin").join(name))
+}
+
+/// A script that passes the checks of a release.
+fn placeholder(name: &str, target: &str) -> String {
+    format!(
+        "#!/bin/sh\n# .dep-v0\n[ $1 = crd ] || exec echo {name} {VERSION} for {target}\n\
+         for file in '{}'/deploy/crds/*; do echo ---; cat \"$file\"; done\n",
+        root().display()
+    )
+}
+
 /// Creates a release for these targets from placeholder binaries.
 fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) {
+    let (out, mut command) = prepare(name, targets, permissions, placeholder);
+    (out, printed(&mut command))
+}
+
+/// Writes the programs, and returns the folder of the release and the command that fills it.
+fn prepare(
+    name: &str,
+    targets: &[&str],
+    permissions: u32,
+    content: impl Fn(&str, &str) -> String,
+) -> (PathBuf, Command) {
     let (programs, out) = (new(&format!("{name}-programs")), new(name));
     for target in targets {
         let folder = programs.join(target);
@@ -48,21 +77,19 @@ fn release(name: &str, targets: &[&str], permissions: u32) -> (PathBuf, String) 
             "kubectl-rivven",
         ] {
             let program = folder.join(name);
-            fs::write(&program, format!("{name} for {target}")).unwrap();
+            fs::write(&program, content(name, target)).unwrap();
             fs::set_permissions(program, fs::Permissions::from_mode(permissions)).unwrap();
         }
     }
     let mut release = Command::new(env!("CARGO_BIN_EXE_xtask"));
-    let printed = printed(
-        release
-            .args(["release", "--registry", "Registry.example/Team/"])
-            .args(["--repository", "https://git.example/team/operator"])
-            .arg("--programs")
-            .arg(programs)
-            .arg("--out")
-            .arg(&out),
-    );
-    (out, printed)
+    release
+        .args(["release", "--registry", "Registry.example/Team/"])
+        .args(["--repository", "https://git.example/team/operator"])
+        .arg("--programs")
+        .arg(programs)
+        .arg("--out")
+        .arg(&out);
+    (out, release)
 }
 
 /// A release for all targets. Tests share it, because packaging takes seconds.
@@ -125,6 +152,8 @@ fn every_artifact_exists_and_has_a_checksum() {
         format!("rivven-worker-{VERSION}-image-amd64.tar"),
         format!("rivven-worker-{VERSION}-image-arm64.tar"),
         format!("rivven-worker-{VERSION}.cdx.json"),
+        format!("rivven-operator-{VERSION}-image.cdx.json"),
+        format!("rivven-worker-{VERSION}-image.cdx.json"),
     ];
     let others = [
         "SHA256SUMS",
@@ -133,7 +162,9 @@ fn every_artifact_exists_and_has_a_checksum() {
         "rivven-operator.yaml",
     ]
     .map(str::to_owned);
-    let mut expected = [&expected[..], &others].concat();
+    let schemas = ["backup", "cluster", "connect", "restore", "topic", "user"]
+        .map(|kind| format!("rivven{kind}_v1alpha1.json"));
+    let mut expected = [&expected[..], &others, &schemas].concat();
     expected.sort();
     assert_eq!(files.keys().cloned().collect::<Vec<_>>(), expected);
 
@@ -208,10 +239,7 @@ fn an_image_has_the_programs_for_its_architecture_and_the_ca_bundle() {
         "rivven-wal-trimmer",
         "rivven-worker",
     ] {
-        assert_eq!(
-            content(name),
-            format!("{name} for aarch64-unknown-linux-gnu")
-        );
+        assert_eq!(content(name), placeholder(name, TARGETS[1]));
         assert_eq!(permissions(name), "-rwxr-xr-x");
     }
     // The folder must be world-readable, because the programs do not run as root.
@@ -250,10 +278,99 @@ fn charts_and_manifests_point_to_the_release_registry_and_repository() {
     assert!(values("rivven-operator").contains(&runbooks));
 }
 
+#[test]
+fn the_sbom_of_the_image_has_the_crates_of_all_its_programs() {
+    let file = COMPLETE.join(format!("rivven-operator-{VERSION}-image.cdx.json"));
+    let sbom = fs::read_to_string(file).unwrap();
+    for name in [
+        "kube",
+        "parquet",
+        "rivven-backup",
+        "rivven-proxy",
+        "rivven-wal-trimmer",
+    ] {
+        assert!(sbom.contains(&format!("pkg:cargo/{name}@")), "{name}");
+    }
+}
+
+/// Validates a manifest as the values of a chart, because Helm has a validator of JSON Schema.
+fn schema_errors(manifest: &str) -> String {
+    let kind = manifest
+        .lines()
+        .find_map(|line| line.strip_prefix("kind: "));
+    let schema = format!("{}_v1alpha1.json", kind.unwrap().to_lowercase());
+    let folder = tempfile::tempdir().unwrap();
+    let chart = folder.path();
+    fs::copy(COMPLETE.join(schema), chart.join("values.schema.json")).unwrap();
+    fs::write(chart.join("Chart.yaml"), "name: a\nversion: 0.0.0\n").unwrap();
+    fs::write(chart.join("values.yaml"), manifest).unwrap();
+    let output = tool("helm").arg("template").arg(chart).output().unwrap();
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn the_schemas_accept_the_samples_and_name_mistakes() {
+    for (name, sample) in content(&root().join("deploy/samples")) {
+        let documents = str::from_utf8(&sample).unwrap().split("\n---\n");
+        for manifest in documents.filter(|it| it.contains("\nkind: Rivven")) {
+            assert_eq!(schema_errors(manifest), "", "{name}");
+        }
+    }
+    let errors = |spec| schema_errors(&format!("kind: RivvenCluster\nspec: {spec}"));
+    assert_eq!(
+        errors("{resources: {limits: {cpu: 1, memory: 1Gi}}, imagePullPolicy: null}"),
+        ""
+    );
+    assert!(errors("{storage: {sise: 1Gi}}").contains("sise"));
+    assert!(errors("{replicas: one}").contains("replicas"));
+    assert!(errors("{imagePullPolicy: Often}").contains("imagePullPolicy"));
+}
+
+#[test]
+fn the_overlay_in_the_manual_sets_the_image_of_the_sidecars_too() {
+    let page = fs::read_to_string(root().join("docs/start/install.md")).unwrap();
+    let mut blocks = page.split("```").filter_map(|it| it.strip_prefix("yaml\n"));
+    let overlay = blocks.find(|block| block.contains("images:")).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("kustomization.yaml"), overlay).unwrap();
+    std::os::unix::fs::symlink(root().join("deploy"), folder.path().join("deploy")).unwrap();
+    let built = printed(tool("kubectl").arg("kustomize").arg(folder.path()));
+    for field in ["image", "value"] {
+        let line = format!("{field}: REGISTRY/rivven-operator:{VERSION}\n");
+        assert_eq!(built.matches(&line).count(), 1, "{built}");
+    }
+    assert!(!built.contains("localhost/"), "{built}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_release_of_unfit_programs_fails() {
+        for (right, wrong, error) in [
+            (".dep-v0", "", "has no list of its crates"),
+            (".dep-v0", ".dep-v0 /lib64/ld-linux", "is not static"),
+            (VERSION, "0.0.1", "it is not version"),
+            ("echo ---", "echo", "its CRDs differ"),
+        ] {
+            let (_, mut release) =
+                prepare("release-unfit", &TARGETS[..1], 0o755, |name, target| {
+                    placeholder(name, target).replace(right, wrong)
+                });
+            let output = release.output().unwrap();
+            let printed = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                !output.status.success() && printed.contains(error),
+                "{printed}"
+            );
+        }
+    }
+}
+
 /// Rivven's authors publish different programs under the upstream names that this test searches for.
 #[test]
 fn no_file_refers_to_our_artifacts_by_an_upstream_rivven_name() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let root = root();
     let found = Command::new("grep")
         .args(["-rIlE", "hupe1980/rivven-(operator|worker)"])
         .args(["--exclude-dir=target", "--exclude-dir=.git", "."])
@@ -282,7 +399,7 @@ fn release_refuses_a_non_empty_output_folder_and_leaves_it_unchanged() {
 /// The image must be built with the compiler that the tests ran with.
 #[test]
 fn the_dockerfile_names_the_pinned_compiler() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let root = root();
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
     let pinned = read("rust-toolchain.toml");
     let version = pinned
@@ -298,7 +415,7 @@ fn the_dockerfile_names_the_pinned_compiler() {
 
 #[test]
 fn published_crates_can_be_packaged() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let root = root();
     let cargo = |arguments: &str| {
         let mut cargo = Command::new("cargo");
         cargo.current_dir(root).args(arguments.split(' '));

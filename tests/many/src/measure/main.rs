@@ -41,10 +41,10 @@ struct Cli {
     #[arg(long, required_unless_present = "simulate")]
     page: Option<PathBuf>,
     /// The numbers of clusters that `time` creates at once.
-    #[arg(long, value_delimiter = ',', default_value = "60,200")]
+    #[arg(long, value_delimiter = ',', default_value = "60")]
     clusters: Vec<u32>,
     /// The number of runs of `requests`, and of pairs of runs of `time`.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// The numbers of clusters for `scale`.
     #[arg(long, value_delimiter = ',', default_value = "10,250,500,1000")]

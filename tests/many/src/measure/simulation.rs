@@ -23,7 +23,7 @@ const RESOURCES: [&str; 3] = [
     "rivvenconnects.rivven.io",
 ];
 const METRICS: &str = "127.0.0.1:8180";
-const LIMIT: Duration = Duration::from_mins(5);
+const LIMIT: Duration = Duration::from_mins(20);
 /// The minimum pause between two runs of the simulated controllers.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The operator counts as idle after this long with no request and under 10% of one core.
@@ -153,6 +153,8 @@ impl Operator {
         std::fs::write(&kubeconfig, config.to_string())?;
         let process = Command::new(variable("RIVVEN_E2E_OPERATOR")?)
             .args(["--leader-election=false", "--broker-access=direct"])
+            // Without this image, brokers would have no sidecars.
+            .arg("--backup-image=localhost/rivven-operator:dev")
             .args(["--metrics-addr", METRICS, "--health-addr", "127.0.0.1:8181"])
             .env_clear()
             .env("KUBECONFIG", kubeconfig.path())

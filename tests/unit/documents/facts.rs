@@ -196,3 +196,28 @@ fn the_manual_the_crd_and_the_status_name_the_same_settings_without_effect() {
     let reported = literals.filter(|text| text.starts_with("config."));
     assert_eq!(listed, reported.map(str::to_owned).collect());
 }
+
+#[test]
+fn the_readme_quotes_the_measured_figures_and_a_real_guard() {
+    let readme = &FILES["README.md"];
+    let measured = &FILES["docs/reference/performance.md"];
+    let (_, figures) = readme.split_once("## Figures").unwrap();
+    for (title, column) in [
+        ("| Requests |", 2),
+        ("| **Ratio within a pair** |", 2),
+        ("| Peak resident memory, MiB |", 5),
+    ] {
+        let row = measured.lines().find(|row| row.starts_with(title)).unwrap();
+        let cell = row.split('|').nth(column).unwrap();
+        let figure = cell.split_whitespace().next().unwrap();
+        assert!(
+            figures.contains(&format!("| {figure} |")),
+            "{title} {figure}"
+        );
+    }
+
+    let guard = readme.split("```").find_map(|it| it.strip_prefix("rust"));
+    let compact = |code: &str| code.replace(char::is_whitespace, "");
+    let table = compact(&FILES["fsm/src/cluster/plan/rollout/guards.rs"]);
+    assert!(table.contains(&compact(guard.unwrap())));
+}

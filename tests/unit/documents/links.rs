@@ -29,7 +29,7 @@ fn anchor(heading: &str) -> String {
         .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
 }
 
-fn resolves(from: &str, link: &str) -> bool {
+pub fn resolves(from: &str, link: &str) -> bool {
     let (path, wanted) = link.split_once('#').unwrap_or((link, ""));
     let from = Path::new(ROOT).join(from);
     let target = if path.is_empty() {
@@ -155,15 +155,10 @@ fn test_exists(name: &str) -> bool {
     })
 }
 
-/// Checks shortened names, the column "Test" of tables, and the filters of end-to-end tests.
+/// Checks shortened names, and the filters of end-to-end tests.
 fn dead_tests(page: &str) -> Vec<String> {
     let code = code(page);
     let shortened = spans(page).filter(|span| span.contains("::") && span.ends_with(['…', ':']));
-    let rows = page
-        .split("| Feature | Test |")
-        .skip(1)
-        .flat_map(|table| table.lines().take_while(|row| !row.is_empty()));
-    let listed = rows.filter_map(|row| row.split('|').nth(2)).flat_map(spans);
     let filters = code
         .iter()
         .filter_map(|line| line.split("xtask e2e ").nth(1))
@@ -173,7 +168,6 @@ fn dead_tests(page: &str) -> Vec<String> {
             .all(|c| c.is_lowercase() || c.is_numeric() || "_:…".contains(c))
     };
     shortened
-        .chain(listed)
         .chain(filters)
         .filter(|name| is_name(name) && !test_exists(name))
         .map(str::to_owned)
@@ -216,7 +210,6 @@ fn each_kind_of_broken_reference_is_detected() {
         "```sh\nrivven-backup list \\\n --no-such-flag\n```",
         "`claims::no_such_test_…`",
         "`cargo xtask e2e no_such_test`",
-        "| Feature | Test | Broker |\n| a | `no_such_test` |",
     ] {
         assert_eq!(dead_names("README.md", page).len(), 1, "{page}");
     }

@@ -4,4 +4,5 @@ mod facts;
 mod links;
 pub mod manifests;
 mod pages;
+mod pointers;
 mod structure;

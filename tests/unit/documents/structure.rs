@@ -1,18 +1,13 @@
 //! The shape of the manual: its index, its length, and how a task page begins and ends.
 
-use super::pages::{FILES, manual};
+use super::pages::{FILES, manual, spans};
+use super::pointers::is_pointer;
 
 const INDEX: &str = "docs/README.md";
-const MOVED: &str = "# This page has moved";
 const MOST_WORDS: usize = 30_000;
 const TASK_FOLDERS: [&str; 3] = ["docs/run/", "docs/protect/", "docs/pipelines/"];
 /// The tasks that concern the operator's chart or other tools, and no custom resource.
 const WITHOUT_MANIFEST: [&str; 3] = ["gitops.md", "monitoring.md", "upgrade.md"];
-
-/// A page that only keeps an address alive, for messages of earlier releases.
-fn is_pointer(page: &str) -> bool {
-    page.starts_with(MOVED) || page.lines().count() <= 5
-}
 
 #[test]
 fn the_index_lists_every_page() {
@@ -32,6 +27,30 @@ fn the_user_pages_stay_within_their_word_limit() {
         .sum();
     println!("words outside the reference: {words}");
     assert!(words <= MOST_WORDS, "{words} words");
+}
+
+#[test]
+fn the_handwritten_reference_and_developer_pages_stay_within_their_word_limits() {
+    for (folder, limit) in [("docs/reference/", 17_000), ("docs/dev/", 11_500)] {
+        let words: usize = manual()
+            .filter(|(path, page)| path.starts_with(folder) && !page.starts_with("<!-- Generated"))
+            .map(|(_, page)| page.split_whitespace().count())
+            .sum();
+        println!("handwritten words in {folder}: {words}");
+        assert!(words <= limit, "{folder} has {words} words");
+    }
+}
+
+#[test]
+fn no_page_names_a_commit() {
+    let is_hash = |span: &&str| {
+        (7..=40).contains(&span.len())
+            && span.chars().all(|c| c.is_ascii_hexdigit())
+            && span.contains(char::is_alphabetic)
+    };
+    for (path, page) in manual() {
+        assert_eq!(spans(page).find(is_hash), None, "{path}");
+    }
 }
 
 #[test]

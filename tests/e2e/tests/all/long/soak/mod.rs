@@ -1,5 +1,5 @@
 //! Many records pass through a cluster like `deploy/samples/production.yaml` and expire. Resource
-//! usage must not grow. `cargo xtask soak` runs the long form; see `docs/dev/soak.md`.
+//! usage must not grow. `cargo xtask soak` runs the long form; see `docs/dev/tests.md`.
 
 pub(crate) mod client;
 mod figures;

@@ -22,6 +22,7 @@ mod nodes;
 mod plan;
 mod proxy;
 mod raft;
+mod readme;
 mod rehearse;
 mod report;
 mod requests;

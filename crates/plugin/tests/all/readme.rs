@@ -1,0 +1,137 @@
+//! The README shows what its manifest causes. `UPDATE_GENERATED=1` draws its picture again.
+
+use std::fmt::Write;
+use std::fs;
+
+use rivven_sim::Behaviour;
+use serde_json::{Value, json};
+
+use crate::status::three_hours_ago;
+use crate::support::{World, backup, cluster, connect, topic};
+use crate::terminal::{Terminal, execute, operator};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// The size of a character in the picture.
+const WIDTH: usize = 9;
+const HEIGHT: usize = 20;
+const DARK: &str = "#161b22";
+const LIGHT: &str = "#e6edf3";
+
+/// The README's first code block in this language.
+fn block(language: &str) -> String {
+    let readme = fs::read_to_string(format!("{ROOT}/README.md")).unwrap();
+    let found = readme.split("```").find_map(|it| it.strip_prefix(language));
+    found.unwrap().trim().to_owned()
+}
+
+async fn with_the_manifest() -> World {
+    let manifest: Value = serde_saphyr::from_str(&block("yaml")).unwrap();
+    let mut object = cluster(&manifest["spec"]);
+    object["metadata"]["name"] = manifest["metadata"]["name"].clone();
+    World::with(object).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_manifest_causes_the_lines_beside_it() {
+    let world = with_the_manifest().await;
+    let mut rows = vec!["NAME PHASE READY VERSION STORAGE".to_owned()];
+    let history = world.sim.history();
+    let changes = history
+        .iter()
+        .filter(|it| it.key.plural == "rivvenclusters");
+    for object in changes.filter_map(|change| change.after.as_ref()) {
+        let status = ["phase", "ready", "version", "storage"].map(|it| &object["status"][it]);
+        let cells = [&object["metadata"]["name"]].into_iter().chain(status);
+        rows.push(
+            cells
+                .filter_map(Value::as_str)
+                .collect::<Vec<_>>()
+                .join(" "),
+        );
+    }
+    rows.dedup();
+    let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    let shown: Vec<_> = block("console").lines().skip(1).map(words).collect();
+    assert_eq!(shown, rows);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_picture_shows_what_status_prints() {
+    let world = with_the_manifest().await;
+    operator(&world.sim);
+    world.behave(|pod| {
+        let is_backup = pod["metadata"]["labels"]["rivven.io/backup"].is_string();
+        is_backup.then_some(Behaviour::Ends)
+    });
+    let orders = json!({ "name": "orders" });
+    let sources = json!([{ "name": "shop", "connector": "datagen", "topic": "invoices" }]);
+    world.apply(topic("invoices", &json!({ "clusterRef": orders })));
+    world.apply(topic(
+        "payments",
+        &json!({ "clusterRef": orders, "replicationFactor": 3 }),
+    ));
+    world.apply(connect(
+        &json!({ "clusterRef": orders, "sources": sources }),
+    ));
+    world
+        .apply_and_settle(backup(&json!({ "clusterRef": orders })))
+        .await;
+    three_hours_ago(&world.sim);
+
+    let terminal = Terminal::at(&world.sim);
+    let printed = execute(terminal.command("status orders").env("CLICOLOR_FORCE", "1"));
+    printed.assert_printed(1, "payments");
+    let picture = svg(&format!("$ kubectl rivven status orders\n{}", printed.out));
+    let file = format!("{ROOT}/docs/start/status.svg");
+    if std::env::var_os("UPDATE_GENERATED").is_some() {
+        fs::write(&file, &picture).unwrap();
+    }
+    assert_eq!(
+        fs::read_to_string(file).unwrap(),
+        picture,
+        "run `cargo xtask generate`"
+    );
+}
+
+/// Draws a terminal of 80 columns.
+fn svg(screen: &str) -> String {
+    let (width, height) = (84 * WIDTH, (screen.lines().count() + 2) * HEIGHT);
+    let mut svg = format!(
+        r#"<svg xmlns="http://www.w3.org/2000/svg" xml:space="preserve" width="{width}" height="{height}" font-family="Menlo, DejaVu Sans Mono, monospace" font-size="15">
+<rect width="100%" height="100%" rx="8" fill="{DARK}"/>
+"#
+    );
+    for (row, line) in screen.lines().enumerate() {
+        let (mut x, top) = (2 * WIDTH, (row + 1) * HEIGHT);
+        for part in format!("0m{line}").split("\x1b[") {
+            let (code, text) = part.split_once('m').unwrap();
+            if text.is_empty() {
+                continue;
+            }
+            let length = text.chars().count() * WIDTH;
+            let (weight, colour) = match code {
+                "0" => ("normal", LIGHT),
+                "1" => ("bold", LIGHT),
+                "42" => {
+                    let place = format!(r#"x="{x}" y="{top}" width="{length}" height="{HEIGHT}""#);
+                    writeln!(svg, r##"<rect {place} fill="#3fb950"/>"##).unwrap();
+                    ("normal", DARK)
+                }
+                other => panic!("the picture has no style for the code {other}"),
+            };
+            // Not every viewer obeys `xml:space`.
+            let text = text
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace(' ', "\u{a0}");
+            let place = format!(r#"x="{x}" y="{}" textLength="{length}""#, top + 15);
+            writeln!(
+                svg,
+                r#"<text {place} font-weight="{weight}" fill="{colour}">{text}</text>"#
+            )
+            .unwrap();
+            x += length;
+        }
+    }
+    svg + "</svg>\n"
+}

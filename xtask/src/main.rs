@@ -113,12 +113,8 @@ enum Task {
         #[arg(default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
         gigabytes: u32,
     },
-    /// Measures how fast a CDC source copies and streams, beside bare connections to the broker.
-    Benchmark {
-        /// Measures only `pack_changes`. That needs no bare connections, and so no optimized build of the tests.
-        #[arg(long)]
-        packs: bool,
-    },
+    /// Measures how fast a CDC source copies and streams, with and without `pack_changes`.
+    Benchmark,
     /// Measures requests, time and scale, and writes them to `docs/reference/performance.md`.
     Measure {
         /// Parts (`requests`, `time`, `scale`) and options. `-- --help` lists them.
@@ -187,7 +183,6 @@ impl Task {
             self,
             Self::Test { long: Some(_), .. }
                 | Self::E2e { release: true, .. }
-                | Self::Benchmark { packs: false }
                 | Self::Many { .. }
                 | Self::Soak { .. }
         )
@@ -230,7 +225,7 @@ fn run(task: Task) -> Result<()> {
         }
         Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Task::Soak { gigabytes } => test::end_to_end::soak(gigabytes, true),
-        Task::Benchmark { packs } => test::benchmark(packs),
+        Task::Benchmark => test::benchmark("source_benchmark::long::a_packing_source"),
         Task::Measure { args } => test::end_to_end::measure(&args),
         Task::Renew => test::end_to_end::renew(),
         Task::Oldest => test::end_to_end::oldest(),

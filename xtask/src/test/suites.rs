@@ -130,7 +130,9 @@ impl Suite {
                 ("bounds without a cluster", || {
                     bounds(|it| it.needs != Needs::Kubernetes)
                 }),
-                ("benchmark of sources", || benchmark(false).map(|()| ONE)),
+                ("benchmark of sources", || {
+                    benchmark("source_benchmark::").map(|()| ONE)
+                }),
             ],
             Self::ClusterBenchmarks => vec![("bounds on Kubernetes", || {
                 checkout::use_released()?;
@@ -197,14 +199,10 @@ fn bounds(has_program: fn(&Program) -> bool) -> Result<Tally> {
 }
 
 /// Measures the rate of a CDC source, with the release build of the worker and an optimized broker.
-pub(crate) fn benchmark(only_packs: bool) -> Result<()> {
-    let tests = if only_packs {
-        "source_benchmark::long::a_packing_source"
-    } else {
-        "source_benchmark::"
-    };
+pub(crate) fn benchmark(tests: &str) -> Result<()> {
     let released = checkout::released()?;
     debian::install(debian::FOR_PIPELINES)?;
+    tools::for_pipelines()?;
     programs::build(is_worker, true)?
         .pop()
         .context("the worker's tests")?

@@ -67,34 +67,11 @@ fn topics(c: &mut Criterion) {
     let config: BTreeMap<String, String> = (0..10)
         .map(|n| (format!("key.{n}"), n.to_string()))
         .collect();
-    let mut observed = topic::Observation {
-        recorded: Some(rivven_fsm::Phase::Ready),
-        deletion: None,
-        finalizer: true,
-        requested: topic::RequestedSpec {
-            topic: "t".to_owned(),
-            partitions: 3,
-            replication: 1,
-            config: config.clone(),
-            problems: Vec::new(),
-        },
-        cluster: topic::Cluster::Ready {
-            uid: "here".to_owned(),
-            replicates: false,
-            brokers: 3,
-        },
-        mark: Some("here".to_owned()),
-        adopt: false,
-        adoptable: true,
-        older: None,
-        heir: None,
-        unread: None,
-        reported: topic::Reported::Present {
-            partitions: 3,
-            replication: None,
-            config,
-        },
-        acls: topic::Acls::None,
+    let mut observed = common::topics::a_topic(|o| o.requested.config.clone_from(&config));
+    observed.reported = topic::Reported::Present {
+        partitions: 3,
+        replication: None,
+        config,
     };
     c.bench_function("topic decide/ready", |b| {
         b.iter(|| topic::decide(black_box(&observed), now()));

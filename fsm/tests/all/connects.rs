@@ -1,166 +1,16 @@
-//! Runs a RivvenConnect's workers with events in any order. No connector is ever active twice, every phase
-//! change is in the transition table, and eventually every connector runs.
+//! Tests the placement of connectors, and the decisions for a connect in specific situations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::Random;
-use crate::common::connects::{Actor, ConnectWorld, a_connect, connector, wanted};
-use crate::common::now;
+use crate::common::values::{exit, not_ready, text, waiting};
+use crate::common::{assert_status, now};
+use crate::sequences::connect::{a_connect, with_sources};
+use crate::sequences::run::Turn;
+use crate::sequences::workers::{Workers, connector};
 use rivven_fsm::cluster::{self, Container};
 use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::connect::{
-    Connector, Role, Runs, State, Topics, decide, is_job, place, states, worker_of,
-};
-use rivven_fsm::{Cause, ConditionStatus, ConditionType, Phase, Reason, connect, topic};
-
-const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
-const WALKS: u64 = 3_000;
-const STEPS: u64 = 80;
-
-fn step(world: &mut ConnectWorld, random: &mut Random) -> Result<(), String> {
-    let worker = u32::try_from(random.below(4)).unwrap_or(0);
-    let worker = if random.below(3) == 0 {
-        FIRST_JOB + worker
-    } else {
-        worker
-    };
-    match random.below(20) {
-        0..=4 => world.operate(false).map(drop),
-        5 => world.operate(true).map(drop),
-        6..=7 => world.act(Actor::Controller(worker)),
-        8..=9 => world.act(Actor::ReplicaSet(worker)),
-        10..=12 => world.act(Actor::Kubelet(worker)),
-        13 => world.act(Actor::Drain(worker)),
-        14 => {
-            world.o.requested.replicas = u32::try_from(random.below(5)).unwrap_or(1);
-            Ok(())
-        }
-        15 => world.act(Actor::Delete(worker)),
-        16..=17 => world.act(Actor::End(FIRST_JOB + worker % FIRST_JOB)),
-        18 => {
-            // The source gets a new spec, becomes continuous, or becomes finite.
-            let id =
-                connector(NAMES[usize::try_from(random.below(NAMES.len() as u64)).unwrap_or(0)]);
-            world.editions += 1;
-            if random.below(3) == 0 {
-                world.ends.remove(&id)
-            } else {
-                world.ends.insert(id, world.editions)
-            };
-            Ok(())
-        }
-        _ => {
-            let nth = usize::try_from(random.below(NAMES.len() as u64)).unwrap_or(0);
-            let id = connector(NAMES[nth]);
-            if world
-                .o
-                .requested
-                .connectors
-                .iter()
-                .any(|wanted| wanted.id == id)
-            {
-                world
-                    .o
-                    .requested
-                    .connectors
-                    .retain(|wanted| wanted.id != id);
-            } else {
-                world.o.requested.connectors.push(wanted(NAMES[nth]));
-            }
-            Ok(())
-        }
-    }
-}
-
-#[test]
-fn no_connector_is_ever_active_twice_and_all_eventually_run() {
-    let (mut steps, mut moved, mut ended) = (0, 0, 0);
-    for seed in 0..WALKS {
-        let mut random = Random(seed);
-        let mut world = ConnectWorld::new(2, &NAMES[..4]);
-        world.ends.insert(connector("d"), 0);
-        for nth in 0..STEPS {
-            if let Err(what) = step(&mut world, &mut random) {
-                panic!("seed {seed}, step {nth}: {what}");
-            }
-            moved += u64::from(!world.o.placement.waiting.is_empty());
-        }
-        world.o.requested.replicas = world.o.requested.replicas.max(1);
-        if let Err(what) = world.settle() {
-            panic!("seed {seed}: {what}");
-        }
-        let rests = |world: &mut ConnectWorld| {
-            let active: BTreeSet<&Connector> =
-                world.pods.iter().flat_map(|pod| &pod.runs).collect();
-            let requested = &world.o.requested.connectors;
-            let to_run: BTreeSet<&Connector> = requested
-                .iter()
-                .filter(|w| !w.completed)
-                .map(|w| &w.id)
-                .collect();
-            assert_eq!(active, to_run, "seed {seed}");
-            assert_eq!(world.o.recorded, Some(Phase::Ready), "seed {seed}");
-            assert!(
-                world
-                    .deployments
-                    .values()
-                    .all(|dep| !dep.template.is_empty()),
-                "a worker without connectors"
-            );
-            let rest = world.steps;
-            assert!(
-                world.operate(false).is_ok() && world.steps == rest,
-                "seed {seed}: not silent at rest"
-            );
-        };
-        rests(&mut world);
-        for job in world
-            .deployments
-            .keys()
-            .copied()
-            .filter(|index| is_job(*index))
-            .collect::<Vec<_>>()
-        {
-            if let Err(what) = world.act(Actor::End(job)) {
-                panic!("seed {seed}: {what}");
-            }
-        }
-        assert!(world.settle().is_ok(), "seed {seed}");
-        assert!(
-            world
-                .o
-                .requested
-                .connectors
-                .iter()
-                .all(|w| w.completed == world.ends.contains_key(&w.id)),
-            "seed {seed}"
-        );
-        rests(&mut world);
-        (steps, ended) = (steps + world.steps, ended + world.ended.len());
-    }
-    println!(
-        "connect: walks: {WALKS}, steps taken: {steps}, looks with a connector on its way: {moved}, sources that ended: {ended}"
-    );
-    assert!(moved > 5_000, "{moved}: hardly anything moved");
-}
-
-#[test]
-fn connect_deletion_completes_from_any_state() {
-    for seed in 0..WALKS / 4 {
-        let mut random = Random(seed);
-        let mut world = ConnectWorld::new(3, &NAMES);
-        for _ in 0..random.below(STEPS) {
-            assert!(step(&mut world, &mut random).is_ok());
-        }
-        world.o.deletion = Some(now());
-        if let Err(what) = world.settle() {
-            panic!("seed {seed}: {what}");
-        }
-        // A completed Job is garbage-collected with its owner.
-        let left = world.deployments.values().any(|dep| !dep.ended);
-        assert!(world.gone && world.pods.is_empty() && !left, "seed {seed}");
-    }
-}
+use rivven_fsm::connect::{Connector, Role, Runs, State, Topics, decide, place, states, worker_of};
+use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason, connect, topic};
 
 #[test]
 fn adding_a_worker_moves_connectors_only_to_the_new_worker() {
@@ -234,48 +84,29 @@ fn finite_source_gets_and_keeps_its_own_job() {
 
 #[test]
 fn refused_connector_does_not_block_the_others() {
-    let refusal = || Cause {
-        reason: Reason::ConnectorRefused,
-        message: "no such connector".to_owned(),
-    };
-    let mut world = ConnectWorld::new(1, &["a", "b"]);
-    world.o.requested.connectors[0].refusal = Some(refusal());
-    assert!(world.settle().is_ok());
-    let decision = world.operate(false).unwrap_or_else(|what| panic!("{what}"));
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (Phase::Degraded, Reason::ConnectorRefused)
-    );
-    assert_eq!(world.pods[0].runs, BTreeSet::from([connector("b")]));
-
-    let mut world = ConnectWorld::new(1, &["a"]);
-    world.o.requested.connectors[0].refusal = Some(refusal());
-    world.o.finalizer = true;
-    let decision = world.operate(false).unwrap_or_else(|what| panic!("{what}"));
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (Phase::Pending, Reason::ConnectorRefused)
-    );
-    assert!(decision.steps.is_empty());
+    for (names, phase) in [(&["a", "b"][..], Phase::Degraded), (&["a"], Phase::Pending)] {
+        let mut run = with_sources(1, names);
+        run.script(&[("a connector is refused", 0)]);
+        (0..4).for_each(|_| run.turn(Turn::Round));
+        let decision = run.reconcile(None);
+        run.assert_safe(phase);
+        assert_status(&decision, phase, Reason::ConnectorRefused);
+        assert_eq!(decision.steps, []);
+        let active = run.world.workers.pods.iter().flat_map(|pod| &pod.runs);
+        assert!(active.map(|id| &id.name).eq(&names[1..]));
+    }
 }
 
 #[test]
 fn connector_states_are_unknown_until_the_topics_are_listed() {
-    let mut world = ConnectWorld::new(1, &["a"]);
+    let mut world = Workers::new(1, &["a"]);
     world.o.finalizer = true;
-    for topics in [
-        Topics::NotAsked,
-        Topics::Unknown {
-            why: "no answer".to_owned(),
-        },
-    ] {
+    for topics in [Topics::NotAsked, Topics::Unknown { why: text() }] {
         world.o.topics = topics;
         let decision = decide(&world.o, now());
         let accepted = decision
-            .conditions
-            .iter()
-            .find(|c| c.kind == ConditionType::ConnectorsAccepted);
-        let accepted = accepted.unwrap_or_else(|| panic!("no condition"));
+            .condition(ConditionType::ConnectorsAccepted)
+            .unwrap();
         assert_eq!(
             (accepted.status, accepted.reason),
             (ConditionStatus::Unknown, Reason::BrokerUnreachable)
@@ -289,49 +120,18 @@ fn connector_states_are_unknown_until_the_topics_are_listed() {
 }
 
 #[test]
-fn failing_connector_degrades_the_connect_and_the_others_keep_running() {
-    let mut world = ConnectWorld::new(2, &["a", "b", "c"]);
-    assert!(world.settle().is_ok());
-    world.failing.insert(connector("b"));
-    let decision = world.operate(false).unwrap_or_else(|what| panic!("{what}"));
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (Phase::Degraded, Reason::ConnectorFailing)
-    );
-    assert!(
-        decision.steps.is_empty() && decision.message.contains("source/b: refused"),
-        "{}",
-        decision.message
-    );
-    world.failing.clear();
-    let decision = world.operate(false).unwrap_or_else(|what| panic!("{what}"));
-    assert_eq!(decision.phase, Phase::Ready);
-}
-
-#[test]
 fn unready_cluster_pause_and_missing_monitoring_are_reported() {
     for (cluster, reason) in [
         (topic::Cluster::Missing, Reason::ClusterNotFound),
-        (
-            topic::Cluster::Unknown {
-                why: "refused".to_owned(),
-            },
-            Reason::Unreadable,
-        ),
+        (topic::Cluster::Unknown { why: text() }, Reason::Unreadable),
         (topic::Cluster::Terminating, Reason::ClusterTerminating),
-        (
-            topic::Cluster::NotReady {
-                uid: "here".to_owned(),
-                phase: Phase::Degraded,
-            },
-            Reason::ClusterNotReady,
-        ),
+        (not_ready(Phase::Degraded), Reason::ClusterNotReady),
     ] {
         let mut observed = a_connect(|o| o.cluster = cluster);
         for (recorded, phase) in [(None, Phase::Pending), (observed.recorded, Phase::Degraded)] {
             observed.recorded = recorded;
             let decision = connect::decide(&observed, now());
-            assert_eq!((decision.phase, decision.reason), (phase, reason));
+            assert_status(&decision, phase, reason);
             assert!(
                 decision.steps.is_empty(),
                 "workers that run are left as they are"
@@ -340,10 +140,7 @@ fn unready_cluster_pause_and_missing_monitoring_are_reported() {
     }
     let paused = a_connect(|o| (o.paused, o.objects[0].1) = (true, cluster::Presence::Drifted));
     let decision = connect::decide(&paused, now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (Phase::Degraded, Reason::Paused)
-    );
+    assert_status(&decision, Phase::Degraded, Reason::Paused);
     assert!(decision.steps.is_empty());
     assert_eq!(
         connect::decide(&a_connect(|o| o.paused = true), now()).reason,
@@ -365,7 +162,7 @@ fn workers_stop_when_their_cluster_access_is_revoked() {
         (evasive, Reason::InvalidSpec),
     ] {
         let decision = connect::decide(&observed, now());
-        assert_eq!((decision.phase, decision.reason), (Phase::Degraded, reason));
+        assert_status(&decision, Phase::Degraded, reason);
         let stops = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { .. });
         assert_eq!(decision.steps.len(), observed.workers.len());
         assert!(decision.steps.iter().all(stops), "{:?}", decision.steps);
@@ -396,21 +193,14 @@ fn each_worker_failure_has_its_own_reason() {
         a_connect(|o| {
             let pod = &mut o.workers[0].pods[0].pod;
             (pod.ready, pod.container) = (false, container);
-            let exit = cluster::LastExit {
-                code: 1,
-                reason: reason.to_owned(),
-                log: "invalid config".to_owned(),
-                command: String::new(),
-            };
-            pod.last_exit = Some(exit);
+            pod.last_exit = Some(exit(1, reason, "invalid config"));
         })
     };
-    let waiting = Container::Waiting {
-        reason: "CrashLoopBackOff".to_owned(),
-        message: String::new(),
-    };
     for (observed, reason) in [
-        (crashed("Error", waiting), Reason::CrashLoop),
+        (
+            crashed("Error", waiting("CrashLoopBackOff")),
+            Reason::CrashLoop,
+        ),
         (
             crashed("Error", Container::Terminated),
             Reason::WorkerExited,
@@ -424,16 +214,12 @@ fn each_worker_failure_has_its_own_reason() {
             Reason::WorkerNotReady,
         ),
         (
-            a_connect(|o| {
-                o.workers[0].answer = connect::Answer::Missing {
-                    why: "reset".to_owned(),
-                }
-            }),
+            a_connect(|o| o.workers[0].answer = connect::Answer::Missing { why: text() }),
             Reason::ConnectorsUnknown,
         ),
     ] {
         let decision = connect::decide(&observed, now());
-        assert_eq!((decision.phase, decision.reason), (Phase::Degraded, reason));
+        assert_status(&decision, Phase::Degraded, reason);
     }
 }
 

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::{rolling, shrinking};
-use crate::common::{State, cluster as brokers, cluster_holds, now, standalone};
+use crate::common::{State, assert_contains, cluster as brokers, cluster_holds, now, standalone};
 use rivven_fsm::cluster::{self, Deletion, Observation, ReclaimPolicy, Step};
 use rivven_fsm::{ConditionType, Phase, Reason};
 
@@ -27,25 +28,16 @@ fn deleted(states: &[State], reclaim: ReclaimPolicy) -> Observation {
 
 /// Every situation in which the operator stops a broker.
 fn stops() -> Vec<(&'static str, Observation)> {
-    let orphaned = |o: &mut Observation| {
-        o.stateful_set = None;
-        o.brokers
-            .iter_mut()
-            .filter_map(|b| b.pod.as_mut())
-            .for_each(|pod| pod.orphan = true);
-    };
     let mut left_by_its_set = deleted(&[State::Well], ReclaimPolicy::Retain);
-    orphaned(&mut left_by_its_set);
+    left_by_its_set.stateful_set = None;
+    pod_mut(&mut left_by_its_set, 0).orphan = true;
     vec![
         ("rollout", brokers(&[State::OutdatedWell])),
         ("healing", brokers(&[State::OutdatedBroken])),
         (
             "restart on request",
             rolling(&[State::Well], |o| {
-                o.brokers[0]
-                    .pod
-                    .iter_mut()
-                    .for_each(|pod| pod.restart_asked = true);
+                pod_mut(o, 0).restart_asked = true;
             }),
         ),
         (
@@ -55,9 +47,7 @@ fn stops() -> Vec<(&'static str, Observation)> {
         (
             "replacement of the StatefulSet",
             rolling(&[State::Well; 3], |o| {
-                o.stateful_set
-                    .iter_mut()
-                    .for_each(|set| set.claim_bytes = 1);
+                set_mut(o).claim_bytes = 1;
             }),
         ),
         (
@@ -85,13 +75,6 @@ fn stopping(o: &Observation) -> Vec<Step> {
         .collect()
 }
 
-fn delete_claim(o: &mut Observation, ordinal: usize) {
-    o.brokers[ordinal]
-        .claim
-        .iter_mut()
-        .for_each(|claim| claim.deleting = true);
-}
-
 #[test]
 fn no_planner_stops_a_broker_whose_claim_is_deleted() {
     let mut kinds = BTreeSet::new();
@@ -102,7 +85,7 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
             "{what}: nothing stops a broker, so this case proves nothing"
         );
         kinds.extend(steps.iter().map(Step::name));
-        delete_claim(&mut o, 0);
+        claim_mut(&mut o, 0).deleting = true;
         assert_eq!(stopping(&o), [], "{what}");
         let decision = cluster::decide(&o, now());
         cluster_holds(&o, &decision).unwrap();
@@ -111,12 +94,9 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
             Reason::VolumeClaimDeleted,
             "{what}: {decision:#?}"
         );
-        assert!(
-            decision
-                .message
-                .contains("data-rivven-x-0 (PersistentVolume pvc-0)"),
-            "{}",
-            decision.message
+        assert_contains(
+            &decision.message,
+            "data-rivven-x-0 (PersistentVolume pvc-0)",
         );
         let phase = if o.deletion.is_some() {
             Phase::Terminating
@@ -151,7 +131,7 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
 fn deleted_claim_is_reported_without_a_pending_rollout() {
     for recorded in crate::common::phases().filter(|phase| *phase != Some(Phase::Terminating)) {
         let mut o = rolling(&[State::Well], |o| o.recorded = recorded);
-        delete_claim(&mut o, 0);
+        claim_mut(&mut o, 0).deleting = true;
         let decision = cluster::decide(&o, now());
         assert_eq!(
             decision.reason,
@@ -164,7 +144,7 @@ fn deleted_claim_is_reported_without_a_pending_rollout() {
 #[test]
 fn broker_with_a_deleted_claim_stops_on_scale_in_or_cluster_deletion() {
     let mut with_its_cluster = deleted(&[State::Well], ReclaimPolicy::Delete);
-    delete_claim(&mut with_its_cluster, 0);
+    claim_mut(&mut with_its_cluster, 0).deleting = true;
     assert_eq!(
         stopping(&with_its_cluster).len(),
         1,
@@ -177,7 +157,7 @@ fn broker_with_a_deleted_claim_stops_on_scale_in_or_cluster_deletion() {
             crate::common::knows(o, ordinal, crate::common::members(4));
         }
     });
-    delete_claim(&mut emptied, 4);
+    claim_mut(&mut emptied, 4).deleting = true;
     assert!(
         matches!(stopping(&emptied)[..], [Step::Scale { replicas: 4, .. }]),
         "{:?}",

@@ -1,8 +1,11 @@
 //! Filling disks: how they are reported, and how volumes expand automatically.
 
-use crate::common::Random;
+use crate::common::edit::{claim_mut, claims_mut, set_mut};
 use crate::common::situations::{never, rolling};
+use crate::common::values::text;
+use crate::common::{Random, cluster};
 use crate::common::{State, now};
+use crate::sequences::cluster::state::GIB;
 use crate::sequences::cluster::{Cluster, RELEASED, replicas};
 use crate::sequences::run::{Run, Turn};
 use crate::sequences::world::SETTLE;
@@ -11,9 +14,7 @@ use rivven_fsm::cluster::plan::storage;
 use rivven_fsm::cluster::{
     AutoExpand, Claim, Figures, Observation, Resize, Step, Usage, decide, volume,
 };
-use rivven_fsm::{ConditionStatus, ConditionType, Reason};
-
-const GIB: u64 = 1 << 30;
+use rivven_fsm::{Condition, ConditionStatus, ConditionType, Reason};
 
 /// Sets the usage of a volume of `size` GiB to `percent` of its file system.
 fn used(claim: &mut Claim, size: u64, percent: u64) {
@@ -30,16 +31,8 @@ fn used(claim: &mut Claim, size: u64, percent: u64) {
 fn volumes(percent: [u64; 3], change: impl FnOnce(&mut Observation)) -> Observation {
     rolling(&[State::Well; 3], |o| {
         o.storage_bytes = 10 * GIB;
-        o.stateful_set
-            .iter_mut()
-            .for_each(|set| set.claim_bytes = 10 * GIB);
-        for (claim, percent) in o
-            .brokers
-            .iter_mut()
-            .filter_map(|broker| broker.claim.as_mut())
-            .zip(percent)
-        {
-            (claim.requested, claim.capacity) = (10 * GIB, Some(10 * GIB));
+        sized(o, 10);
+        for (claim, percent) in claims_mut(o).zip(percent) {
             used(claim, 10, percent);
         }
         change(o);
@@ -48,34 +41,21 @@ fn volumes(percent: [u64; 3], change: impl FnOnce(&mut Observation)) -> Observat
 
 /// Sets all volumes to `size` GiB.
 fn sized(o: &mut Observation, size: u64) {
-    o.stateful_set
-        .iter_mut()
-        .for_each(|set| set.claim_bytes = size * GIB);
-    for claim in o
-        .brokers
-        .iter_mut()
-        .filter_map(|broker| broker.claim.as_mut())
-    {
+    set_mut(o).claim_bytes = size * GIB;
+    for claim in claims_mut(o) {
         (claim.requested, claim.capacity) = (size * GIB, Some(size * GIB));
     }
 }
 
-fn reported(o: &Observation) -> Option<(ConditionStatus, Reason, String)> {
+fn reported(o: &Observation) -> Condition {
     let decision = decide(o, now());
-    let condition = decision.condition(ConditionType::VolumesFilling)?;
-    Some((
-        condition.status,
-        condition.reason,
-        condition.message.clone(),
-    ))
+    let condition = decision.condition(ConditionType::VolumesFilling).cloned();
+    condition.unwrap_or_else(|| panic!("nothing is said"))
 }
 
 /// The target size of an automatic expansion in GiB, if one is planned.
 fn growth(o: &Observation) -> Option<u64> {
-    decide(o, now()).steps.iter().find_map(|step| match step {
-        Step::RecordGrowth { bytes, .. } => bytes.map(|bytes| bytes / GIB),
-        _ => None,
-    })
+    notes(o).into_iter().find_map(|(_, size)| size)
 }
 
 fn auto(at_percent: u32, max: u64) -> AutoExpand {
@@ -87,73 +67,57 @@ fn auto(at_percent: u32, max: u64) -> AutoExpand {
 
 #[test]
 fn disk_usage_is_reported_in_a_status_condition() {
+    let unread = decide(&cluster(&[State::Well; 3]), now());
+    assert_eq!(unread.condition(ConditionType::VolumesFilling), None);
+    let it = reported(&volumes([10, 79, 20], |_| {}));
     assert_eq!(
-        reported(&rolling(&[State::Well; 3], |_| {})),
-        None,
-        "nobody looks"
+        (it.status, it.reason),
+        (ConditionStatus::False, Reason::AsWanted)
     );
-    let (status, reason, _) =
-        reported(&volumes([10, 79, 20], |_| {})).unwrap_or_else(|| panic!("nothing is said"));
-    assert_eq!((status, reason), (ConditionStatus::False, Reason::AsWanted));
-    let (status, reason, message) =
-        reported(&volumes([10, 80, 97], |_| {})).unwrap_or_else(|| panic!("nothing is said"));
+    let it = reported(&volumes([10, 80, 97], |_| {}));
     assert_eq!(
-        (status, reason),
+        (it.status, it.reason),
         (ConditionStatus::True, Reason::VolumesFilling)
     );
     assert!(
-        message.starts_with("data-rivven-x-1 is 80 % full, data-rivven-x-2 is 95 % full. "),
-        "{message}"
+        it.message
+            .starts_with("data-rivven-x-1 is 80 % full, data-rivven-x-2 is 95 % full. "),
+        "{it:?}"
     );
     // A volume with unknown usage may be full. A full volume is reported even if others are unknown.
-    let unknown = |o: &mut Observation| {
-        o.brokers[0].claim.iter_mut().for_each(|claim| {
-            claim.usage = Usage::Unknown {
-                why: "403".to_owned(),
-            }
-        });
-    };
+    let unknown = |o: &mut Observation| claim_mut(o, 0).usage = Usage::Unknown { why: text() };
     assert_eq!(
-        reported(&volumes([10; 3], unknown)).map(|reported| reported.0),
-        Some(ConditionStatus::Unknown)
+        reported(&volumes([10; 3], unknown)).status,
+        ConditionStatus::Unknown
     );
     assert_eq!(
-        reported(&volumes([90; 3], unknown)).map(|reported| reported.0),
-        Some(ConditionStatus::True)
+        reported(&volumes([90; 3], unknown)).status,
+        ConditionStatus::True
     );
     // A desired broker without a volume counts as unknown. A removed broker is ignored.
     let away = |o: &mut Observation| o.brokers[2].claim = None;
     assert_eq!(
-        reported(&volumes([10; 3], away)).map(|reported| reported.0),
-        Some(ConditionStatus::Unknown)
+        reported(&volumes([10; 3], away)).status,
+        ConditionStatus::Unknown
     );
     let has_left = |o: &mut Observation| {
-        let left = Usage::Unknown {
-            why: "its broker does not run".to_owned(),
-        };
-        o.brokers[2]
-            .claim
-            .iter_mut()
-            .for_each(|claim| claim.usage = left.clone());
+        claim_mut(o, 2).usage = Usage::Unknown { why: text() };
         o.replicas = 2;
     };
     assert_eq!(
-        reported(&volumes([10; 3], has_left)).map(|reported| reported.0),
-        Some(ConditionStatus::False)
+        reported(&volumes([10; 3], has_left)).status,
+        ConditionStatus::False
     );
     // With automatic expansion, a filling volume is reported only if the expansion does not help.
-    assert_eq!(
-        reported(&volumes([82; 3], |o| o.auto_expand = Some(auto(80, 20)))).map(|s| s.1),
-        Some(Reason::AsWanted)
-    );
-    assert_eq!(
-        reported(&volumes([90; 3], |o| o.auto_expand = Some(auto(80, 20)))).map(|s| s.1),
-        Some(Reason::VolumesFilling)
-    );
-    assert_eq!(
-        reported(&volumes([82; 3], |o| o.auto_expand = Some(auto(80, 10)))).map(|s| s.1),
-        Some(Reason::VolumesAtMaximum)
-    );
+    let reason = |percent, max| {
+        reported(&volumes([percent; 3], |o| {
+            o.auto_expand = Some(auto(80, max))
+        }))
+        .reason
+    };
+    assert_eq!(reason(82, 20), Reason::AsWanted);
+    assert_eq!(reason(90, 20), Reason::VolumesFilling);
+    assert_eq!(reason(82, 10), Reason::VolumesAtMaximum);
 }
 
 #[test]
@@ -203,10 +167,7 @@ fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
     let large = |o: &mut Observation| {
         (o.storage_bytes, o.auto_expand) = (400 * GIB, Some(auto(80, 999)));
         sized(o, 400);
-        o.brokers
-            .iter_mut()
-            .filter_map(|broker| broker.claim.as_mut())
-            .for_each(|claim| used(claim, 400, 95));
+        claims_mut(o).for_each(|claim| used(claim, 400, 95));
     };
     assert_eq!(
         growth(&volumes([0; 3], large)),
@@ -222,10 +183,7 @@ fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
     // A directory on the node's disk reports the usage of that whole disk.
     let shared = |o: &mut Observation| {
         o.auto_expand = Some(auto(80, 9999));
-        o.brokers
-            .iter_mut()
-            .filter_map(|broker| broker.claim.as_mut())
-            .for_each(|claim| used(claim, 500, 90));
+        claims_mut(o).for_each(|claim| used(claim, 500, 90));
     };
     assert_eq!(growth(&volumes([0; 3], shared)), None);
 }
@@ -237,10 +195,7 @@ fn volumes_do_not_auto_expand_during_the_cooldown() {
     let grown = |online, minutes, percent| {
         volumes([percent; 3], |o| {
             (o.auto_expand, o.capabilities.online_growth_when_full) = (Some(auto(80, 99)), online);
-            o.brokers[1]
-                .claim
-                .iter_mut()
-                .for_each(|it| it.asked_at = Some(now() - TimeDelta::minutes(minutes)));
+            claim_mut(o, 1).asked_at = Some(now() - TimeDelta::minutes(minutes));
         })
     };
     assert_eq!(
@@ -261,19 +216,15 @@ fn volumes_do_not_auto_expand_during_the_cooldown() {
         "the note says nothing that can be"
     );
     // During the cooldown, a filling volume is reported at the usual threshold: only the user can act.
-    let (status, _, message) =
-        reported(&grown(false, 30, 80)).unwrap_or_else(|| panic!("nothing is said"));
-    assert_eq!(status, ConditionStatus::True);
-    assert!(message.ends_with(" at 2024-10-04T06:00:00Z."), "{message}");
+    let it = reported(&grown(false, 30, 80));
+    assert_eq!(it.status, ConditionStatus::True);
+    assert!(it.message.ends_with(" at 2024-10-04T06:00:00Z."), "{it:?}");
 }
 
 #[test]
 fn desired_size_is_the_spec_size_or_a_larger_recorded_one() {
     let noted = volumes([0; 3], |o| {
-        o.brokers[0]
-            .claim
-            .iter_mut()
-            .for_each(|claim| claim.grows_to = Some(12 * GIB));
+        claim_mut(o, 0).grows_to = Some(12 * GIB);
     });
     let size = |spec: u64, auto: Option<AutoExpand>| {
         storage::size(spec * GIB, auto.as_ref(), 3, &noted.brokers) / GIB
@@ -318,11 +269,9 @@ fn expanded_size_is_recorded_on_every_claim_and_survives_the_loss_of_one_claim()
     let recreated = volumes([10; 3], |o| {
         o.auto_expand = Some(auto(80, 99));
         sized(o, 20);
-        o.brokers[1..].iter_mut().for_each(|b| {
-            b.claim
-                .iter_mut()
-                .for_each(|claim| claim.grows_to = Some(20 * GIB));
-        });
+        for claim in claims_mut(o).skip(1) {
+            claim.grows_to = Some(20 * GIB);
+        }
         o.storage_bytes = storage::size(10 * GIB, o.auto_expand.as_ref(), 3, &o.brokers);
     });
     assert_eq!(
@@ -335,12 +284,7 @@ fn expanded_size_is_recorded_on_every_claim_and_survives_the_loss_of_one_claim()
 fn disabling_auto_expand_cancels_an_expansion_unless_it_is_under_way() {
     let noted = |requested: [u64; 3], resize: Resize| {
         volumes([10; 3], |o| {
-            for (claim, requested) in o
-                .brokers
-                .iter_mut()
-                .filter_map(|broker| broker.claim.as_mut())
-                .zip(requested)
-            {
+            for (claim, requested) in claims_mut(o).zip(requested) {
                 (claim.grows_to, claim.requested, claim.asked) =
                     (Some(20 * GIB), requested * GIB, Some(requested * GIB));
                 claim.resize = resize.clone();
@@ -355,12 +299,7 @@ fn disabling_auto_expand_cancels_an_expansion_unless_it_is_under_way() {
     );
     let grows = noted([20; 3], Resize::NotReported);
     assert_eq!((grows.storage_bytes, notes(&grows)), (20 * GIB, Vec::new()));
-    let fails = noted(
-        [20; 3],
-        Resize::Failing {
-            why: "no space".to_owned(),
-        },
-    );
+    let fails = noted([20; 3], Resize::Failing { why: text() });
     assert_eq!(
         (fails.storage_bytes, notes(&fails)),
         (10 * GIB, on_claims(0..3, None)),
@@ -376,11 +315,7 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
             o.capabilities.online_growth_when_full = false;
             o.auto_expand = Some(auto(80, 99));
             o.storage_bytes = 12 * GIB;
-            o.brokers.iter_mut().for_each(|b| {
-                b.claim
-                    .iter_mut()
-                    .for_each(|claim| claim.grows_to = Some(12 * GIB));
-            });
+            claims_mut(o).for_each(|claim| claim.grows_to = Some(12 * GIB));
             change(o);
         });
         decide(&observed, now())

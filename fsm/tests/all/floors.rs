@@ -211,9 +211,13 @@ fn imports_that_point_up(module: &str, source: &str) -> Vec<String> {
     imports.filter(points_up).map(ToOwned::to_owned).collect()
 }
 
-/// Every module below a folder, with its source.
+/// Every module of the crate, with its source.
+pub fn modules() -> Vec<(String, String)> {
+    modules_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "")
+}
+
 #[allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
-fn modules(folder: &Path, name: &str) -> Vec<(String, String)> {
+fn modules_in(folder: &Path, name: &str) -> Vec<(String, String)> {
     let mut modules = Vec::new();
     for entry in fs::read_dir(folder)
         .unwrap()
@@ -226,7 +230,7 @@ fn modules(folder: &Path, name: &str) -> Vec<(String, String)> {
             format!("{name}/{file}")
         };
         if entry.is_dir() {
-            modules.extend(self::modules(&entry, &module));
+            modules.extend(modules_in(&entry, &module));
         } else {
             modules.push((
                 module.trim_start_matches('/').to_owned(),
@@ -239,7 +243,7 @@ fn modules(folder: &Path, name: &str) -> Vec<(String, String)> {
 
 #[test]
 fn modules_import_only_from_lower_layers() {
-    let modules = modules(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "");
+    let modules = modules();
     for (module, source) in &modules {
         let folder = format!("{}/", module.split('/').next().unwrap_or_default());
         let is_one_floor = !FLOORS.iter().any(|floor| floor.starts_with(&folder));
@@ -296,9 +300,8 @@ fn an_import_from_a_higher_layer_is_detected() {
 #[test]
 fn no_kind_imports_another() {
     const KINDS: [&str; 6] = ["backup", "cluster", "connect", "restore", "topic", "user"];
-    for kind in KINDS {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(kind);
-        for (module, source) in modules(&folder, kind) {
+    for (module, source) in modules() {
+        if let Some(kind) = module.split('/').next().filter(|it| KINDS.contains(it)) {
             for other in KINDS.into_iter().filter(|other| *other != kind) {
                 assert!(
                     !source.contains(&format!("crate::{other}")),

@@ -1,5 +1,6 @@
 //! A maintenance window with `freeDisk` restarts a standalone broker once, to empty its write-ahead log.
 
+use crate::common::edit::pod_mut;
 use crate::common::situations::{nightly, on, rolling};
 use crate::common::{State, now};
 use chrono::Duration;
@@ -14,10 +15,7 @@ fn observed(hours: i64, open: i64, change: impl FnOnce(&mut Observation)) -> Obs
             frees_disk: true,
             ..nightly(now(), -open)
         }];
-        o.brokers[0]
-            .pod
-            .iter_mut()
-            .for_each(|pod| pod.created = now() - Duration::hours(hours));
+        pod_mut(o, 0).created = now() - Duration::hours(hours);
         change(o);
     })
 }

@@ -2,20 +2,11 @@
 
 use chrono::{DateTime, Utc};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rivven_fsm::pattern::matches;
 use rivven_fsm::schedule;
 
-fn runner(all: u32) -> TestRunner {
-    let cases = crate::seed::sample(all);
-    let rng_seed = RngSeed::Fixed(crate::seed::seed(cases));
-    TestRunner::new(Config {
-        cases,
-        rng_seed,
-        failure_persistence: None,
-        ..Config::default()
-    })
-}
+use crate::runner;
+use crate::seed::sample;
 
 /// The reference implementation, which takes exponential time.
 fn backtracks(pattern: &[u8], name: &[u8]) -> bool {
@@ -28,7 +19,7 @@ fn backtracks(pattern: &[u8], name: &[u8]) -> bool {
 
 #[test]
 fn pattern_matching_agrees_with_the_backtracking_reference() {
-    let outcome = runner(20_000).run(&("[aä*]{0,8}", "[aä]{0,8}"), |(pattern, name)| {
+    let outcome = runner(sample(20_000)).run(&("[aä*]{0,8}", "[aä]{0,8}"), |(pattern, name)| {
         prop_assert_eq!(
             matches(&pattern, &name),
             backtracks(pattern.as_bytes(), name.as_bytes())
@@ -55,7 +46,7 @@ fn the_next_run_of_any_schedule_is_in_the_future_or_absent() {
     let times = prop_oneof![Just(first), Just(last), first..last, 0..4_000_000_000_i64];
     let field = r"(\*|\*|\*|[0-7]|31|L|5L|31W|1#5|\*/[0-3]|1-7/255|5-1|65535|ä)";
     let zones = prop::sample::select(&["Asia/Tokyo", "Pacific/Apia", "America/St_Johns"][..]);
-    let outcome = runner(5000).run(&([field; 5], zones, times), |(fields, zone, time)| {
+    let outcome = runner(sample(5000)).run(&([field; 5], zones, times), |(fields, zone, time)| {
         let after = DateTime::from_timestamp(time, 0).unwrap();
         prop_assert!(
             schedule::next(&fields.join(" "), zone, after).is_none_or(|next| next > after)

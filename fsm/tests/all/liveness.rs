@@ -1,17 +1,19 @@
 //! Tests that, from any simulated state, a cluster safely becomes Ready or is deleted once faults stop.
-//! The same holds for a topic whose broker loses replies and configuration.
+//! The same holds for a topic whose broker loses replies and configuration, and for a connect whose sources move.
 
-use chrono::Duration;
-use rivven_fsm::cluster::{Container, Move, Object, Presence, ReclaimPolicy, Step};
-use rivven_fsm::{Phase, Reason, topic};
+use std::collections::BTreeSet;
 
-use crate::common::topics::TopicWorld;
-use crate::common::{Random, now, partition, phases, pod};
+use rivven_fsm::cluster::{Container, Object, Presence, ReclaimPolicy, Step};
+use rivven_fsm::{Phase, Reason};
+
+use crate::common::values::{foreign, not_ready};
+use crate::common::{Random, one_move, partition, phases, pod};
 use crate::sequences::cluster::state::BROKERS;
 use crate::sequences::cluster::{CRASH, Cluster, SETTING, replicas};
-use crate::sequences::run::Run;
-use crate::sequences::shared::foreign;
-use crate::sequences::world::SETTLE;
+use crate::sequences::connect::{Connect, with_sources};
+use crate::sequences::run::{Run, Turn};
+use crate::sequences::topic::Topic;
+use crate::sequences::world::{SETTLE, World};
 
 const PODS: [&str; 6] = [
     "absent",
@@ -91,7 +93,7 @@ fn cluster_becomes_ready_or_is_deleted_from_every_state() {
                 place_pods(&mut run.world, pods);
                 run.recorded = recorded;
                 run.world.service = [Presence::Missing, Presence::Drifted, Presence::Current]
-                    [usize::try_from(random.below(3)).unwrap()]
+                    [random.index(3)]
                 .clone();
                 run.script(deletion.map(|it| (it, 0)).as_slice());
                 for _ in 0..random.below(4) {
@@ -120,8 +122,8 @@ fn cluster_becomes_ready_or_is_deleted_from_every_state() {
 
 /// Changes the spec, scales by hand, edits an annotation or loses a pod.
 fn disturb(run: &mut Run<Cluster>, random: &mut Random) {
-    let n = u32::try_from(random.below(BROKERS.into())).unwrap_or(0);
-    let other = u32::try_from(random.below(BROKERS.into())).unwrap_or(0);
+    let n = random.number(BROKERS);
+    let other = random.number(BROKERS);
     let seen = &mut run.world.objects;
     match random.below(12) {
         0..=4 => run.script(&[replicas(n + 1)]),
@@ -131,15 +133,7 @@ fn disturb(run: &mut Run<Cluster>, random: &mut Random) {
         8 => seen.rebalance ^= true,
         9 => seen.scale_in = [ReclaimPolicy::Retain, ReclaimPolicy::Delete][n as usize % 2],
         // An obsolete or forged move, whose `copies` implies that no replica is extra.
-        10 if seen.moves.is_empty() && n != other => {
-            seen.moves.push(Move {
-                topic: "orders".into(),
-                partition: 0,
-                from: n,
-                to: other,
-                copies: 2,
-            });
-        }
+        10 if seen.moves.is_empty() && n != other => seen.moves = one_move(n, other, 2),
         10 => seen
             .stateful_set
             .iter_mut()
@@ -162,7 +156,7 @@ fn scaling_converges_after_random_spec_changes_and_faults() {
         let mut random = Random(seed);
         let mut run = start.clone();
         if seed % 3 == 0 {
-            let only = [u32::try_from(random.below(run.world.objects.replicas.into())).unwrap()];
+            let only = [random.number(run.world.objects.replicas)];
             let id = u32::try_from(run.world.partitions.len()).unwrap();
             run.world.partitions.push(partition(id, &only, &only, 1));
         }
@@ -250,146 +244,119 @@ fn foreign_object_blocks_creation_of_all_objects() {
     }
 }
 
+/// Plays one of these events, or one turn. With few kinds of events, they meet more often than in `sequences`.
+fn random_turn<W: World>(run: &mut Run<W>, events: &[&'static str], random: &mut Random) {
+    match random.below(12) {
+        0..=3 => run.script(&[(events[random.index(events.len())], random.number(5))]),
+        4..=5 => run.turn(Turn::Operator),
+        6 => run.turn(Turn::Failure(random.index(2), random.below(4) > 0)),
+        7 => run.turn([Turn::StatusErased, Turn::Repair, Turn::Round][random.index(3)]),
+        _ => run.turn(Turn::Actor(random.index(W::ACTORS.len()), random.number(4))),
+    }
+}
+
 #[test]
 fn topic_becomes_ready_or_is_deleted_after_any_faults() {
-    let (mut longest, mut deleted, mut replies, mut refused) = (0, 0_u64, 0_u64, 0_u64);
-    let traces = 50_000;
-    for seed in 0..traces {
+    let events = [
+        "a partition is added",
+        "adoption is toggled",
+        "the finalizer is removed",
+        "a client creates the topic just before the operator",
+        "a client deletes the topic",
+        "the broker forgets the settings",
+        "the broker stops answering",
+        "the cluster becomes unavailable",
+        "the cluster is replaced",
+    ];
+    for seed in 0..50_000 {
         let mut random = Random(seed);
-        let mut world = TopicWorld::new();
-        for _ in 0..random.below(20) {
-            match random.below(12) {
-                0 => world.o.recorded = None,
-                // A released broker forgets configuration when it restarts.
-                1 => world
-                    .there
-                    .iter_mut()
-                    .for_each(|(_, config)| config.clear()),
-                2 => world.there = None,
-                3 => {
-                    world.o.cluster = topic::Cluster::NotReady {
-                        uid: "here".to_owned(),
-                        phase: Phase::Degraded,
-                    }
-                }
-                4 | 5 => {
-                    let uid = if random.below(6) == 0 {
-                        "replaced"
-                    } else {
-                        "here"
-                    }
-                    .to_owned();
-                    world.o.cluster = topic::Cluster::Ready {
-                        uid,
-                        replicates: false,
-                        brokers: 3,
-                    };
-                }
-                6 => world.o.finalizer = false,
-                7 => world.o.requested.partitions = 3 + u32::try_from(random.below(2)).unwrap(),
-                8 => world.o.adopt = !world.o.adopt,
-                _ => {}
-            }
-            let (answers, lost, taken) = (
-                random.below(4) > 0,
-                random.below(4) == 0,
-                random.below(8) == 0,
-            );
-            replies += u64::from(lost);
-            world
-                .operate(answers, lost, taken)
-                .unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        let mut run = Run::<Topic>::after(&[]);
+        for _ in 0..random.below(60) {
+            random_turn(&mut run, &events, &mut random);
         }
-        let uid = "here".to_owned();
-        world.o.cluster = topic::Cluster::Ready {
-            uid,
-            replicates: false,
-            brokers: 3,
-        };
-        world.o.requested.partitions = 4;
-        // A topic that another client created blocks the object until adoption is allowed.
-        refused += u64::from(!world.o.adopt && world.there.is_some());
-        world.o.adopt = true;
-        let marked = world.o.mark.as_deref() == Some("here");
-        let delete = random.below(4) == 0;
-        if delete {
-            deleted += 1;
-            world.o.deletion = Some(topic::Deletion {
-                requested_at: now(),
-                delete_topic: random.below(2) == 0,
-            });
+        run.turn(Turn::Repair);
+        if seed % 4 == 0 {
+            run.script(&[("the object is deleted", random.number(2))]);
         }
-        let before = world.there.clone();
-        match world.settle() {
-            Ok(looks) => longest = longest.max(looks),
-            Err(what) => panic!("seed {seed}: {what}"),
+        run.settle();
+        run.assert_safe(format_args!("seed {seed}"));
+    }
+}
+
+/// Settles a connect, and checks that it runs its unfinished sources and nothing else.
+fn assert_sources_run(run: &mut Run<Connect>, seed: u64) {
+    run.settle();
+    run.assert_safe(format_args!("seed {seed}"));
+    let workers = &run.world.workers;
+    let active: BTreeSet<_> = workers.pods.iter().flat_map(|pod| &pod.runs).collect();
+    let requested = workers.o.requested.connectors.iter();
+    let unfinished = requested.filter(|it| !it.completed && !run.is_gone);
+    assert_eq!(active, unfinished.map(|it| &it.id).collect(), "seed {seed}");
+    // A completed Job stays until it is garbage-collected with its owner.
+    for it in workers.deployments.values().filter(|it| !it.ended) {
+        assert!(!it.template.is_empty() && !run.is_gone, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_connector_is_ever_active_twice_and_all_eventually_run_or_stop() {
+    const END: &str = "the source of Job {n} ends";
+    let events = [
+        "replicas is set to {n}",
+        "source {n} is added or removed",
+        "source {n} gets a new, finite spec",
+        "source {n} becomes continuous",
+        "worker {n} is evicted",
+        "worker {n} is deleted",
+        "Job {n} is evicted",
+        "Job {n} is deleted",
+        END,
+    ];
+    let mut moving = 0;
+    for seed in 0..3_000 {
+        let mut random = Random(seed);
+        let mut run = with_sources(2, &["a", "b", "c", "d"]);
+        for _ in 0..random.below(200) {
+            random_turn(&mut run, &events, &mut random);
+            moving += u64::from(!run.world.workers.o.placement.waiting.is_empty());
         }
-        match world.o.deletion {
-            Some(deletion) if deletion.delete_topic && marked => {
-                assert!(!world.o.finalizer || world.there.is_none());
-            }
-            Some(_) => assert_eq!(
-                world.there, before,
-                "seed {seed}: a topic was touched that is not ours to delete"
-            ),
-            None => assert_eq!(
-                world.there.as_ref().map(|(n, c)| (*n, c)),
-                Some((4, &world.o.requested.config))
-            ),
+        let mut deleted = run.clone();
+        deleted.script(&[("the object is deleted", 0)]);
+        assert_sources_run(&mut deleted, seed);
+
+        run.script(&[("replicas is set to {n}", 1 + random.number(4))]);
+        assert_sources_run(&mut run, seed);
+        (0..5).for_each(|n| run.script(&[(END, n)]));
+        assert_sources_run(&mut run, seed);
+        for it in &run.world.workers.o.requested.connectors {
+            let is_finite = run.world.workers.ends.contains_key(&it.id);
+            assert_eq!(it.completed, is_finite, "seed {seed}");
         }
     }
-    println!(
-        "topic with faults: traces: {traces}, replies lost: {replies}, deleted: {deleted}, taken over: {refused}, longest: {longest} looks"
-    );
-    assert!(replies >= 50_000 && deleted >= 5_000 && refused >= 1_000);
+    assert!(moving > 5_000, "{moving}: hardly anything moved");
 }
 
 #[test]
-fn topic_finalizer_is_removed_after_a_timeout_if_the_broker_is_unreachable() {
-    let mut world = TopicWorld::new();
-    world.settle().unwrap();
-    world.o.deletion = Some(topic::Deletion {
-        requested_at: now(),
-        delete_topic: true,
-    });
-    world.operate(false, false, false).unwrap();
-    assert!(!world.gone, "released at once");
-    let asked = now() - Duration::from_std(topic::RELEASE_AFTER).unwrap();
-    world.o.deletion = Some(topic::Deletion {
-        requested_at: asked,
-        delete_topic: true,
-    });
-    world.operate(false, false, false).unwrap();
-    assert!(world.gone, "a topic must not hang on a broker that is away");
-    assert!(world.there.is_some(), "nothing was deleted that nobody saw");
-}
-
-#[test]
-fn topic_deletion_waits_for_a_cluster_upgrade() {
-    let mut world = TopicWorld::new();
-    world.settle().unwrap();
-    let ready = world.o.cluster.clone();
-    let asked = now() - Duration::from_std(topic::RELEASE_AFTER).unwrap() + Duration::minutes(1);
-    world.o.deletion = Some(topic::Deletion {
-        requested_at: asked,
-        delete_topic: true,
-    });
-    for phase in [Phase::Upgrading, Phase::Degraded] {
-        world.o.cluster = topic::Cluster::NotReady {
-            uid: "here".to_owned(),
-            phase,
-        };
-        let decision = world.operate(true, false, false).unwrap();
+fn topic_deletion_waits_for_its_cluster_and_its_broker_until_a_timeout() {
+    let mut run = Run::<Topic>::after(&[SETTLE, ("the object is deleted", 1)]);
+    run.turn(Turn::Minutes(29));
+    for (phase, seconds) in [(Phase::Upgrading, 59), (Phase::Degraded, 58)] {
+        run.world.seen.cluster = not_ready(phase);
+        let decision = run.reconcile(None);
         assert_eq!(decision.blocked_by[0].reason, Reason::ClusterNotReady);
-        assert_eq!(
-            decision.requeue,
-            Some(std::time::Duration::from_mins(1)),
-            "a watch tells, or it is let go"
-        );
+        assert_eq!(decision.requeue.map(|it| it.as_secs()), Some(seconds));
     }
-    world.o.cluster = ready;
-    world.operate(false, false, false).unwrap();
-    assert!(!world.gone, "the first question may go wrong");
-    world.settle().unwrap();
-    assert!(world.gone && world.there.is_none());
+    run.world.repair();
+    run.world.is_silent = true;
+    run.reconcile(None);
+    assert!(!run.is_gone, "the first question may go wrong");
+    for (turn, stays) in [(Turn::Repair, false), (Turn::Minutes(1), true)] {
+        let mut run = run.clone();
+        run.turn(turn);
+        run.reconcile(None);
+        assert_eq!(run.is_gone, stays, "a timeout releases the object at once");
+        run.settle();
+        run.assert_safe(stays);
+        assert!(run.is_gone && run.world.stored.is_some() == stays);
+    }
 }

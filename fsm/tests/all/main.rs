@@ -31,3 +31,16 @@ mod sequences;
 mod state_space;
 mod topics;
 mod undelivered;
+
+use proptest::test_runner::{Config, RngSeed, TestRunner};
+
+/// A runner whose seed is fixed and printed.
+fn runner(cases: u32) -> TestRunner {
+    TestRunner::new(Config {
+        cases,
+        rng_seed: RngSeed::Fixed(seed::seed(cases)),
+        failure_persistence: None,
+        max_shrink_iters: 5_000,
+        ..Config::default()
+    })
+}

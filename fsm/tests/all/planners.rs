@@ -1,15 +1,29 @@
 //! Tests the steps that are planned for a cluster in specific situations, such as a rollout.
 
+use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::*;
-use crate::common::{State, cluster, electing, knows, members, now, partition, standalone};
+use crate::common::values::{text, waiting};
+use crate::common::{
+    State, assert_contains, assert_status, cluster, electing, knows, members, now, one_move,
+    one_partition, partition, standalone, steps_of,
+};
 use chrono::Duration;
 use rivven_fsm::cluster::plan::rollout::NextRestart;
 use rivven_fsm::cluster::plan::{formation, rollout, scaling, storage};
 use rivven_fsm::cluster::{
-    Answer, Broker, Certificate, Container, External, Leadership, Membership, MissingPod, Move,
-    Object, Observation, Partitions, Plan, Presence, Step, decide,
+    Answer, Broker, Certificate, Container, External, Leadership, Membership, MissingPod, Object,
+    Observation, Partition, Partitions, Plan, Presence, Step, decide,
 };
 use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason};
+
+fn halts(o: &Observation) -> bool {
+    matches!(steps_of(rollout::plan(o))[..], [Step::HaltRollout { .. }])
+}
+
+fn restart(ordinal: u32) -> Step {
+    let uid = format!("pod-{ordinal}");
+    Step::RestartPod { ordinal, uid }
+}
 
 #[test]
 fn rollout_waits_during_leader_election() {
@@ -18,7 +32,7 @@ fn rollout_waits_during_leader_election() {
     let observed = rolling(
         &[State::OutdatedWell, State::OutdatedWell, State::Well],
         |o| {
-            o.partitions = Partitions::Known([partition(0, &[0, 1, 2], &[0, 1], 2)].into());
+            o.partitions = one_partition(&[0, 1, 2], &[0, 1], 2);
             o.brokers
                 .iter_mut()
                 .for_each(|broker| broker.answer = electing());
@@ -45,13 +59,12 @@ fn briefly_unready_old_pod_does_not_halt_the_rollout() {
         rolling(
             &[State::OutdatedWell, State::OutdatedWell, State::Starting],
             |o| {
-                let pod = o.brokers[2].pod.as_mut().unwrap();
+                let pod = pod_mut(o, 2);
                 pod.created = now() - Duration::days(9);
                 pod.ready_changed = Some(now() - Duration::minutes(minutes));
             },
         )
     };
-    let halts = |o: &Observation| matches!(rollout::plan(o), Plan::Act { steps, .. } if matches!(steps[..], [Step::HaltRollout { .. }]));
     assert!(!halts(&unready(1)));
     assert!(halts(&unready(11)));
 }
@@ -59,8 +72,8 @@ fn briefly_unready_old_pod_does_not_halt_the_rollout() {
 /// Found by `cargo xtask fuzz`: a failed pod still had the condition `Ready`.
 #[test]
 fn failed_pod_is_unavailable_and_blocks_other_restarts() {
-    let observed = rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
-        let pod = o.brokers[2].pod.as_mut().unwrap();
+    let observed = upgrading(|o| {
+        let pod = pod_mut(o, 2);
         pod.failed = Some("Evicted".to_owned());
     });
     assert!(!observed.is_available(2));
@@ -74,37 +87,23 @@ fn failed_pod_is_unavailable_and_blocks_other_restarts() {
 #[test]
 fn broker_start_or_stop_timeout_is_reported() {
     let starts = rolling(&[State::Well, State::Well, State::Starting], |o| {
-        let pod = o.brokers[2].pod.as_mut().unwrap();
+        let pod = pod_mut(o, 2);
         (pod.created, pod.ready_changed) = (now() - Duration::minutes(11), None);
-        let (reason, message) = ("ContainerCreating".to_owned(), String::new());
-        pod.container = Container::Waiting { reason, message };
+        pod.container = waiting("ContainerCreating");
         o.recorded = Some(Phase::Upgrading);
     });
     let decision = decide(&starts, now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (Phase::Degraded, Reason::BrokerNotBack)
-    );
-    assert!(
-        decision.message.contains("ContainerCreating"),
-        "{}",
-        decision.message
-    );
+    assert_status(&decision, Phase::Degraded, Reason::BrokerNotBack);
+    assert_contains(&decision.message, "ContainerCreating");
     let stops = |minutes| {
         let observed = rolling(&[State::Well, State::Well, State::Terminating], |o| {
-            o.brokers[2].pod.as_mut().unwrap().gone_by = Some(now() - Duration::minutes(minutes));
+            pod_mut(o, 2).gone_by = Some(now() - Duration::minutes(minutes));
             o.recorded = Some(Phase::Upgrading);
         });
         decide(&observed, now())
     };
-    assert_eq!(
-        (stops(0).phase, stops(0).reason),
-        (Phase::Upgrading, Reason::BrokerRestarting)
-    );
-    assert_eq!(
-        (stops(2).phase, stops(2).reason),
-        (Phase::Degraded, Reason::BrokerNotStopped)
-    );
+    assert_status(&stops(0), Phase::Upgrading, Reason::BrokerRestarting);
+    assert_status(&stops(2), Phase::Degraded, Reason::BrokerNotStopped);
     // All brokers wait because all volumes are new. That cause is reported, not the timeout.
     let lost = rolling(&[State::Starting; 3], |o| {
         for broker in &mut o.brokers {
@@ -115,13 +114,13 @@ fn broker_start_or_stop_timeout_is_reported() {
     });
     assert_eq!(decide(&lost, now()).reason, Reason::MembershipLost);
     // Two brokers are late because of the third, so its fault is reported.
-    let waiting = rolling(&[State::Starting, State::Starting, State::ImagePull], |o| {
+    let late = rolling(&[State::Starting, State::Starting, State::ImagePull], |o| {
         o.brokers
             .iter_mut()
             .filter_map(|b| b.pod.as_mut())
             .for_each(|pod| pod.created = now() - Duration::hours(1));
     });
-    assert_eq!(decide(&waiting, now()).reason, Reason::ImagePullFailed);
+    assert_eq!(decide(&late, now()).reason, Reason::ImagePullFailed);
 }
 
 #[test]
@@ -139,9 +138,7 @@ fn running_broker_that_has_not_responded_is_not_stopped_for_expansion() {
     assert!(
         matches!(grows(None), Plan::Act { steps, .. } if matches!(steps[..], [Step::TryExpansion { .. }, Step::Scale { replicas: 0, .. }]))
     );
-    let silent = grows(Some(Answer::Missing {
-        why: "timeout".to_owned(),
-    }));
+    let silent = grows(Some(Answer::Missing { why: text() }));
     assert_eq!(
         silent.cause().map(|blocked| blocked.reason),
         Some(Reason::BrokerSilent)
@@ -177,14 +174,12 @@ fn pending_external_access_does_not_block_broker_changes() {
 #[test]
 fn unavailable_service_monitor_does_not_block_the_rollout() {
     let with = |objects: &[(Object, Presence)]| {
-        let observed = rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
+        let observed = upgrading(|o| {
             o.objects.extend_from_slice(objects);
         });
         decide(&observed, now())
     };
-    let unknown = Presence::Unknown {
-        why: "the API server knows no ServiceMonitor".to_owned(),
-    };
+    let unknown = Presence::Unknown { why: text() };
     let decision = with(&[(Object::ServiceMonitor, unknown)]);
     assert!(!decision.steps.is_empty());
     assert_eq!(decision.steps, with(&[]).steps);
@@ -198,7 +193,7 @@ fn unavailable_service_monitor_does_not_block_the_rollout() {
 /// The StatefulSet is not updated before the certificate is issued, but the Ingress is still created.
 #[test]
 fn rollout_waits_for_the_certificate() {
-    let observed = rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
+    let observed = upgrading(|o| {
         o.certificate = Some(Certificate {
             awaited: Some("cert-manager has not issued it".to_owned()),
             ends_soon: false,
@@ -235,10 +230,11 @@ fn cluster_is_marked_formed_even_if_members_differ_from_the_spec() {
             observed.brokers[2].answer = crate::common::health(false, false);
             knows(&mut observed, 2, Membership::Unknown);
         }
-        let Plan::Act { steps, .. } = formation::plan(&observed) else {
-            panic!("{knew}: {:?}", formation::plan(&observed))
-        };
-        assert_eq!(steps, [Step::MarkFormed], "{knew} members");
+        assert_eq!(
+            steps_of(formation::plan(&observed)),
+            [Step::MarkFormed],
+            "{knew} members"
+        );
     }
 }
 
@@ -279,7 +275,7 @@ fn cluster_is_not_marked_formed_while_the_leader_reports_a_foreign_member() {
 
 #[test]
 fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
-    use State::{OutdatedBroken as Broken, OutdatedWell as Old, Well};
+    use State::{OutdatedBroken as Broken, Well};
     let wait = |o: &Observation| match rollout::plan(o) {
         Plan::Wait {
             look_again: again, ..
@@ -287,23 +283,17 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
         other => panic!("{other:?}"),
     };
     assert_eq!(wait(&settled(3)), Some(7));
-    let mut closed = rolling(&[Old, Well, Well], |o| {
+    let mut closed = upgrading(|o| {
         o.windows = vec![nightly(now(), 3), never()];
     });
     assert_eq!(wait(&closed), Some(3 * 3600));
     let decision = decide(&closed, now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (
-            rivven_fsm::Phase::Upgrading,
-            Reason::OutsideMaintenanceWindow
-        )
+    assert_status(
+        &decision,
+        Phase::Upgrading,
+        Reason::OutsideMaintenanceWindow,
     );
-    assert!(
-        decision.message.contains("1970") || decision.message.contains("opens at"),
-        "{}",
-        decision.message
-    );
+    assert_contains(&decision.message, "opens at");
     closed.seen_at += chrono::Duration::hours(3);
     assert!(matches!(rollout::plan(&closed), Plan::Act { .. }), "open");
     let broken = rolling(&[Broken, Well, Well], |o| {
@@ -318,103 +308,65 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
 #[test]
 fn a_broker_transfers_its_leadership_before_it_restarts() {
     use State::{OutdatedWell as Old, Well};
-    let led = |id: u32, leader: u32, in_sync: &[u32]| {
-        let mut one = partition(id, &[0, 1, 2], in_sync, 2);
-        one.leader = Some(leader);
-        one
+    let led_by = |leaders: [u32; 3]| {
+        let led = |(id, leader)| Partition {
+            leader: Some(leader),
+            ..partition(id, &[0, 1, 2], &[0, 1, 2], 2)
+        };
+        Partitions::Known((0..).zip(leaders).map(led).collect())
     };
-    let mut observed = rolling(&[Well, Well, Old], |o| {
-        let all = [0, 1, 2];
-        o.partitions =
-            Partitions::Known(vec![led(0, 2, &all), led(1, 2, &all), led(2, 0, &all)].into());
-    });
-    let elect = |topic: &str, partition, to| Leadership {
-        topic: topic.into(),
+    let mut observed = rolling(&[Well, Well, Old], |o| o.partitions = led_by([2, 2, 0]));
+    let elect = |partition, to| Leadership {
+        topic: "orders".into(),
         partition,
         to,
     };
-    let Plan::Act { steps, .. } = rollout::plan(&observed) else {
-        panic!()
-    };
+    let steps = steps_of(rollout::plan(&observed));
     // Each partition goes to the broker that leads the fewest.
-    let leaders = vec![elect("orders", 0, 1), elect("orders", 1, 0)];
-    assert_eq!(
-        steps,
-        [Step::ElectLeaders {
-            leaders: leaders.clone()
-        }]
-    );
+    let leaders = vec![elect(0, 1), elect(1, 0)];
+    let election = [Step::ElectLeaders { leaders }];
+    assert_eq!(steps, election);
     // Leadership transfer starts once the previous broker reports healthy, before its pod is ready. The
     // next restart waits until that pod is ready.
-    let notices = |o: &mut Observation, ready| o.brokers[1].pod.as_mut().unwrap().ready = ready;
+    let notices = |o: &mut Observation, ready| pod_mut(o, 1).ready = ready;
     notices(&mut observed, false);
-    let Plan::Act { steps, .. } = rollout::plan(&observed) else {
-        panic!()
-    };
-    assert_eq!(steps, [Step::ElectLeaders { leaders }]);
-    let all = [0, 1, 2];
-    observed.partitions =
-        Partitions::Known(vec![led(0, 1, &all), led(1, 0, &all), led(2, 0, &all)].into());
-    let Plan::Act { steps, .. } = rollout::plan(&observed) else {
-        panic!()
-    };
-    assert_eq!(steps, [Step::TransferController { to: 0 }]);
+    assert_eq!(steps_of(rollout::plan(&observed)), election);
+    observed.partitions = led_by([1, 0, 0]);
+    assert_eq!(
+        steps_of(rollout::plan(&observed)),
+        [Step::TransferController { to: 0 }]
+    );
     observed.brokers[2].answer = crate::common::health(true, false);
     observed.brokers[0].answer = crate::common::health(true, true);
     assert!(matches!(rollout::plan(&observed), Plan::Wait { .. }));
     notices(&mut observed, true);
-    let Plan::Act { steps, .. } = rollout::plan(&observed) else {
-        panic!()
-    };
-    assert_eq!(
-        steps,
-        [Step::RestartPod {
-            ordinal: 2,
-            uid: "pod-2".to_owned()
-        }]
-    );
+    assert_eq!(steps_of(rollout::plan(&observed)), [restart(2)]);
     assert_eq!(decide(&observed, now()).plan.len(), 1);
 }
 
 #[test]
 fn rollout_halts_only_if_a_broker_fails_on_the_new_revision() {
     use State::{CrashLoop, ImagePull, OutdatedWell as Old, Starting, Well};
-    let halts = |o: &Observation| match rollout::plan(o) {
-        Plan::Act { steps, .. } => matches!(steps[..], [Step::HaltRollout { .. }]),
-        _ => false,
-    };
     for broken in [CrashLoop, ImagePull] {
-        assert!(halts(&rolling(&[Old, Old, broken], |_| {})), "{broken:?}");
+        let halts_if = |change: fn(&mut Observation)| halts(&rolling(&[Old, Old, broken], change));
+        assert!(halts_if(|_| {}), "{broken:?}");
         assert!(
-            !halts(&rolling(&[Well, Well, broken], |_| {})),
+            !halts(&cluster(&[Well, Well, broken])),
             "nobody is left to be spared"
         );
-        assert!(!halts(&rolling(&[Old, Old, broken], |o| o
-            .stateful_set
-            .as_mut()
-            .unwrap()
-            .proven =
-            false)));
-        assert!(
-            !halts(&rolling(&[Old, Old, broken], |o| o.admission =
-                kept(Reason::RolloutHalted))),
-            "it is"
-        );
-        assert!(!halts(&rolling(&[Old, Old, broken], |o| o.paused = true)));
+        assert!(!halts_if(|o| set_mut(o).proven = false));
+        assert!(!halts_if(|o| o.admission = kept(Reason::RolloutHalted)));
+        assert!(!halts_if(|o| o.paused = true));
     }
-    let waiting = |minutes: i64| {
+    let starting = |minutes: i64| {
         rolling(&[Old, Old, Starting], |o| {
-            o.brokers[2].pod.as_mut().unwrap().created = now() - chrono::Duration::minutes(minutes);
+            pod_mut(o, 2).created = now() - chrono::Duration::minutes(minutes);
         })
     };
-    assert!(!halts(&waiting(9)), "it may still come");
-    assert!(halts(&waiting(11)), "too long");
+    assert!(!halts(&starting(9)), "it may still come");
+    assert!(halts(&starting(11)), "too long");
     let pulled = rolling(&[Old, Old, ImagePull], |o| {
-        let reason = "ErrImagePull".to_owned();
-        o.brokers[2].pod.as_mut().unwrap().container = Container::Waiting {
-            reason,
-            message: String::new(),
-        };
+        pod_mut(o, 2).container = waiting("ErrImagePull");
     });
     assert!(!halts(&pulled), "the kubelet tries again");
     let why = || "exceeded quota".to_owned();
@@ -435,45 +387,26 @@ fn rollout_halts_only_if_a_broker_fails_on_the_new_revision() {
 
 #[test]
 fn requested_restart_runs_even_in_a_halted_rollout() {
-    use State::{OutdatedWell as Old, Well};
+    use State::Well;
     let mut observed = rolling(&[Well, Well, Well], |o| {
-        o.brokers[1].pod.as_mut().unwrap().restart_asked = true;
+        pod_mut(o, 1).restart_asked = true;
     });
-    let first = |o: &Observation| match rollout::plan(o) {
-        Plan::Act { steps, .. } => steps.into_iter().next(),
-        _ => None,
-    };
-    let restart = Some(Step::RestartPod {
-        ordinal: 1,
-        uid: "pod-1".to_owned(),
-    });
-    assert_eq!(first(&observed), restart);
-    observed = rolling(&[Old, Well, Well], |o| {
-        o.brokers[1].pod.as_mut().unwrap().restart_asked = true;
+    assert_eq!(steps_of(rollout::plan(&observed)), [restart(1)]);
+    observed = upgrading(|o| {
+        pod_mut(o, 1).restart_asked = true;
     });
     observed.admission = kept(Reason::RolloutHalted);
-    assert_eq!(first(&observed), restart);
+    assert_eq!(steps_of(rollout::plan(&observed)), [restart(1)]);
 }
 
 #[test]
 fn blocked_eviction_is_retried_and_reported() {
-    use State::{OutdatedWell as Old, Well};
     let words = "the budget of somebody else allows none";
-    let held =
-        |o: &mut Observation| o.brokers[0].pod.as_mut().unwrap().held = Some(words.to_owned());
-    let decision = decide(&rolling(&[Old, Well, Well], held), now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (rivven_fsm::Phase::Upgrading, Reason::EvictionHeld)
-    );
-    assert!(decision.message.contains(words), "{}", decision.message);
-    assert_eq!(
-        decision.steps,
-        [Step::RestartPod {
-            ordinal: 0,
-            uid: "pod-0".to_owned()
-        }]
-    );
+    let held = |o: &mut Observation| pod_mut(o, 0).held = Some(words.to_owned());
+    let decision = decide(&upgrading(held), now());
+    assert_status(&decision, Phase::Upgrading, Reason::EvictionHeld);
+    assert_contains(&decision.message, words);
+    assert_eq!(decision.steps, [restart(0)]);
 }
 
 #[test]
@@ -490,10 +423,7 @@ fn load_balancer_without_an_address_is_reported_and_blocks_nothing() {
     observed.brokers[1].external = external(true, &[]);
     observed.brokers[2].external = external(false, &[]);
     let decision = decide(&observed, now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (rivven_fsm::Phase::Ready, Reason::AsWanted)
-    );
+    assert_status(&decision, Phase::Ready, Reason::AsWanted);
     assert_eq!(
         (decision.steps, decision.requeue),
         (Vec::new(), None),
@@ -545,25 +475,18 @@ fn cluster_with_a_refused_spec_stays_ready_and_reports_the_refusal() {
     let mut observed = cluster(&[State::Well; 3]);
     observed.admission = kept(Reason::StorageShrinkRefused);
     let decision = decide(&observed, now());
-    assert_eq!(
-        (decision.phase, decision.reason),
-        (rivven_fsm::Phase::Ready, Reason::StorageShrinkRefused)
-    );
-    assert!(
-        decision.message.contains("last accepted spec"),
-        "{}",
-        decision.message
-    );
+    assert_status(&decision, Phase::Ready, Reason::StorageShrinkRefused);
+    assert_contains(&decision.message, "last accepted spec");
 }
 
 #[test]
 fn scale_in_never_drops_the_last_in_sync_replica() {
-    let down = |o: &mut Observation| o.brokers[4].pod.as_mut().unwrap().ready = false;
+    let down = |o: &mut Observation| pod_mut(o, 4).ready = false;
     let only = |in_sync: &[u32]| Partitions::Known([partition(7, &[0, 4], in_sync, 1)].into());
     let stuck = shrinking(|o| {
         down(o);
         o.partitions = only(&[4]);
-        o.brokers[4].claim.as_mut().unwrap().empty_since = None;
+        claim_mut(o, 4).empty_since = None;
     });
     // With the other replica out of sync, no move starts. With no other replica, the partition is
     // reported.
@@ -588,18 +511,12 @@ fn scale_in_never_drops_the_last_in_sync_replica() {
 }
 
 /// Plans a scale-in with one recorded replica move. `note` is `(from, to, copies)`.
-fn moving(replicas: &[u32], in_sync: &[u32], note: (u32, u32, u32)) -> Plan {
+fn moving(replicas: &[u32], in_sync: &[u32], note: (u32, u32, u32)) -> Vec<Step> {
     let (from, to, copies) = note;
-    scaling::plan_out(&shrinking(|o| {
-        o.partitions = Partitions::Known([partition(0, replicas, in_sync, 2)].into());
-        o.moves = vec![Move {
-            topic: "orders".into(),
-            partition: 0,
-            from,
-            to,
-            copies,
-        }];
-    }))
+    steps_of(scaling::plan_out(&shrinking(|o| {
+        o.partitions = one_partition(replicas, in_sync, 2);
+        o.moves = one_move(from, to, copies);
+    })))
 }
 
 #[test]
@@ -613,38 +530,31 @@ fn reassignment_adds_a_replica_before_dropping_one_and_is_cleared_if_obsolete() 
         }]
     };
     let cleared = vec![Step::RecordMoves { moves: Vec::new() }];
-    let steps = |plan| {
-        if let Plan::Act { steps, .. } = plan {
-            steps
-        } else {
-            Vec::new()
-        }
-    };
     let note = (4, 1, 3);
     assert_eq!(
-        steps(moving(&[0, 2, 4], &[0, 2, 4], note)),
+        moving(&[0, 2, 4], &[0, 2, 4], note),
         reassign(&[0, 2, 4, 1])
     );
-    assert_eq!(steps(moving(&[0, 2, 4, 1], &[0, 2, 4], note)), []);
+    assert_eq!(moving(&[0, 2, 4, 1], &[0, 2, 4], note), []);
     assert_eq!(
-        steps(moving(&[0, 2, 4, 1], &[0, 2, 4, 1], note)),
+        moving(&[0, 2, 4, 1], &[0, 2, 4, 1], note),
         reassign(&[0, 2, 1])
     );
     assert_eq!(
-        steps(moving(&[0, 2, 4, 1], &[0, 2, 1], note)),
+        moving(&[0, 2, 4, 1], &[0, 2, 1], note),
         reassign(&[0, 2, 1]),
         "the one that goes may be behind"
     );
-    assert_eq!(steps(moving(&[0, 2, 1], &[0, 2, 1], note)), cleared);
+    assert_eq!(moving(&[0, 2, 1], &[0, 2, 1], note), cleared);
     // The recorded move is cleared if neither replica is extra, if neither broker has a replica, if the
     // target is being removed, or if too few replicas would remain.
-    assert_eq!(steps(moving(&[0, 1, 4], &[0, 1, 4], note)), cleared);
-    assert_eq!(steps(moving(&[0, 2, 3], &[0, 2, 3], note)), cleared);
-    assert_eq!(steps(moving(&[0, 2, 4], &[0, 2, 4], (4, 3, 3))), cleared);
-    assert_eq!(steps(moving(&[4, 1], &[4, 1], (4, 1, 1))), []);
+    assert_eq!(moving(&[0, 1, 4], &[0, 1, 4], note), cleared);
+    assert_eq!(moving(&[0, 2, 3], &[0, 2, 3], note), cleared);
+    assert_eq!(moving(&[0, 2, 4], &[0, 2, 4], (4, 3, 3)), cleared);
+    assert_eq!(moving(&[4, 1], &[4, 1], (4, 1, 1)), []);
     // A move to a broker that is being removed is rolled back.
     assert_eq!(
-        steps(moving(&[0, 1, 2, 3], &[0, 1, 2, 3], (2, 3, 3))),
+        moving(&[0, 1, 2, 3], &[0, 1, 2, 3], (2, 3, 3)),
         reassign(&[0, 1, 2])
     );
 }
@@ -660,30 +570,17 @@ fn a_broken_outdated_broker_restarts_even_while_another_broker_is_down() {
     use State::{CrashLoop, OutdatedBroken, OutdatedWell};
     let mut observed = cluster(&[OutdatedBroken, CrashLoop, OutdatedWell]);
     observed.stateful_set.as_mut().unwrap().proven = false;
-    let Plan::Act { steps, .. } = rollout::plan(&observed) else {
-        unreachable!("{:?}", rollout::plan(&observed))
-    };
-    assert_eq!(
-        steps,
-        [Step::RestartPod {
-            ordinal: 0,
-            uid: "pod-0".to_owned()
-        }]
-    );
+    assert_eq!(steps_of(rollout::plan(&observed)), [restart(0)]);
 }
 
 #[test]
 fn single_container_exit_is_not_reported_as_a_crash_loop() {
     let mut observed = cluster(&[State::CrashLoop, State::Well, State::Well]);
     assert_eq!(decide(&observed, now()).reason, Reason::CrashLoop);
-    observed.brokers[0].pod.as_mut().unwrap().container = Container::Terminated;
+    pod_mut(&mut observed, 0).container = Container::Terminated;
     let decision = decide(&observed, now());
     assert_eq!(decision.reason, Reason::BrokerExited);
-    assert!(
-        decision.message.contains("no such option"),
-        "its last words: {}",
-        decision.message
-    );
+    assert_contains(&decision.message, "no such option");
 }
 
 #[test]
@@ -693,11 +590,7 @@ fn a_broken_broker_restarts_first_and_the_leader_last() {
     let mut order = Vec::new();
     while let Some(ordinal) = NextRestart::of(&observed).map(|next| next.broker.ordinal) {
         order.push(ordinal);
-        observed.brokers[ordinal as usize]
-            .pod
-            .as_mut()
-            .unwrap()
-            .revision = crate::common::WANTED.to_owned();
+        pod_mut(&mut observed, ordinal).revision = crate::common::WANTED.to_owned();
     }
     assert_eq!(order, [1, 0, 2]);
 }
@@ -745,10 +638,7 @@ fn no_broker_starts_before_its_certificate_is_issued() {
         }
     }
     let waits = decide(&new, now());
-    assert_eq!(
-        (waits.phase, waits.reason),
-        (Phase::Pending, Reason::CertificateNotIssued)
-    );
+    assert_status(&waits, Phase::Pending, Reason::CertificateNotIssued);
     assert!(waits.steps.is_empty() && waits.requeue.is_some());
     new.certificate = Some(Certificate::default());
     assert!(decide(&new, now()).steps.iter().any(needs_it));

@@ -1,51 +1,32 @@
 //! Property tests on arbitrary observations, with any text, unusual times and surplus brokers.
 
-use std::cell::Cell;
-
-use crate::common::{self, clustered, now, refusal, sound};
-use chrono::Duration;
+use crate::common::values::{exit, text};
+use crate::common::{self, now, refusal, sound};
+use chrono::{DateTime, Duration, Utc};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rivven_fsm::cluster::partitions::{ELSEWHERE, Partition};
 use rivven_fsm::cluster::{
     self, Admission, Answer, AutoExpand, Broker, Certificate, Claim, Container, Deletion, Exposure,
-    External, Figures, LastExit, Membership, MissingPod, Move, Object, Observation, Partitions,
-    Pod, Presence, ReclaimPolicy, RejectedRequest, Resize, Restore, Restored, StatefulSet,
+    External, Figures, Membership, MissingPod, Move, Object, Observation, Partitions, Pod,
+    Presence, ReclaimPolicy, RejectedRequest, Resize, Restore, Restored, StatefulSet,
     Unschedulable, Usage, diagnosis, volume,
 };
 use rivven_fsm::{Kind, Phase};
 
-/// Runs the cases and prints how many there were.
-fn check<S: Strategy>(
-    name: &str,
-    strategy: S,
-    test: impl Fn(S::Value) -> Result<(), TestCaseError>,
-) {
-    let (cases, ran) = (crate::seed::sample(8_000), Cell::new(0_u32));
-    let rng_seed = RngSeed::Fixed(crate::seed::seed(cases));
-    let config = Config {
-        cases,
-        rng_seed,
-        failure_persistence: None,
-        ..Config::default()
-    };
-    let outcome = TestRunner::new(config).run(&strategy, |value| {
-        ran.set(ran.get() + 1);
-        test(value)
-    });
-    println!("{name}: cases: {}", ran.get());
-    assert!(
-        outcome.is_ok(),
-        "{name}: {}",
-        outcome.err().map_or_else(String::new, |e| e.to_string())
-    );
-    assert!(ran.get() >= cases, "{name}: only {} cases", ran.get());
+fn check<S: Strategy>(strategy: S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+    if let Err(error) = crate::runner(crate::seed::sample(8_000)).run(&strategy, test) {
+        panic!("{error}");
+    }
 }
 
-fn phase() -> impl Strategy<Value = Option<Phase>> {
-    option::of(proptest::sample::select(Phase::ALL.to_vec()))
+fn ago(seconds: impl Into<i64>) -> DateTime<Utc> {
+    now() - Duration::seconds(seconds.into())
+}
+
+fn policy() -> impl Strategy<Value = ReclaimPolicy> {
+    prop_oneof![Just(ReclaimPolicy::Delete), Just(ReclaimPolicy::Retain)]
 }
 
 fn revision() -> impl Strategy<Value = String> {
@@ -73,72 +54,39 @@ fn container() -> impl Strategy<Value = Container> {
     ]
 }
 
-fn pod() -> impl Strategy<Value = Pod> {
-    let exit = (
-        any::<i32>(),
-        proptest::sample::select(vec!["Error", "OOMKilled", "Completed"]),
-        ".{0,20}",
-    )
-        .prop_map(|(code, reason, log)| LastExit {
-            code,
-            reason: reason.to_owned(),
-            log,
-            command: String::new(),
-        });
-    let unschedulable =
-        (".{0,20}", -100_000..100_000_i64).prop_map(|(message, ago)| Unschedulable {
-            message,
-            since: now() - Duration::seconds(ago),
-        });
-    (
-        "[a-z0-9-]{0,8}",
-        revision(),
-        prop::bool::weighted(0.7),
-        prop::bool::weighted(0.1),
-        option::weighted(0.1, unschedulable),
-        option::weighted(0.1, ".{0,10}"),
-        container(),
-        any::<u32>(),
-        option::weighted(0.3, exit),
-    )
-        .prop_map(
-            |(
-                uid,
-                revision,
-                ready,
-                terminating,
-                unschedulable,
-                failed,
-                container,
-                restarts,
-                last_exit,
-            )| {
-                let ready_changed =
-                    ready.then(|| now() - Duration::seconds(i64::from(restarts % 60)));
-                let (created, restart_asked) = (
-                    now() - Duration::seconds(i64::from(restarts % 1_000)),
-                    restarts % 7 == 0,
-                );
-                Pod {
-                    uid,
-                    revision,
-                    ready,
-                    ready_changed,
-                    created,
-                    restart_asked,
-                    held: (restarts % 11 == 0).then(|| "a budget".to_owned()),
-                    orphan: restarts % 3 == 0,
-                    terminating,
-                    gone_by: terminating
-                        .then(|| now() - Duration::seconds(i64::from(restarts % 100))),
-                    unschedulable,
-                    failed,
-                    container,
-                    restarts,
-                    last_exit,
-                }
-            },
-        )
+prop_compose! {
+    fn pod()(
+        uid in "[a-z0-9-]{0,8}",
+        revision in revision(),
+        ready in prop::bool::weighted(0.7),
+        terminating in prop::bool::weighted(0.1),
+        unschedulable in option::weighted(0.1, (".{0,20}", -100_000..100_000_i64)),
+        failed in option::weighted(0.1, ".{0,10}"),
+        container in container(),
+        restarts in any::<u32>(),
+        last_exit in option::weighted(0.3, (any::<i32>(), "Error|OOMKilled|Completed", ".{0,20}")),
+    ) -> Pod {
+        Pod {
+            uid,
+            revision,
+            ready,
+            ready_changed: ready.then(|| ago(restarts % 60)),
+            created: ago(restarts % 1_000),
+            restart_asked: restarts % 7 == 0,
+            held: (restarts % 11 == 0).then(text),
+            orphan: restarts % 3 == 0,
+            terminating,
+            gone_by: terminating.then(|| ago(restarts % 100)),
+            unschedulable: unschedulable.map(|(message, seconds)| Unschedulable {
+                message,
+                since: ago(seconds),
+            }),
+            failed,
+            container,
+            restarts,
+            last_exit: last_exit.map(|(code, reason, log)| exit(code, &reason, &log)),
+        }
+    }
 }
 
 fn membership() -> impl Strategy<Value = Membership> {
@@ -198,13 +146,9 @@ fn claim() -> impl Strategy<Value = Claim> {
                 asked: Some(requested).filter(|requested| requested % 3 == 0),
                 asked_at: (requested % 5 == 0).then(now),
                 resize: match requested % 5 {
-                    0 => Resize::Failed {
-                        why: "no space".to_owned(),
-                    },
+                    0 => Resize::Failed { why: text() },
                     1 => Resize::FileSystem,
-                    2 => Resize::Failing {
-                        why: "a limit of requests".to_owned(),
-                    },
+                    2 => Resize::Failing { why: text() },
                     _ => Resize::NotReported,
                 },
                 refused: (requested % 11 == 0).then(|| RejectedRequest {
@@ -216,11 +160,9 @@ fn claim() -> impl Strategy<Value = Claim> {
                 } else {
                     requested / 2
                 }),
-                empty_since: empty.map(|ago| now() - Duration::seconds(ago)),
+                empty_since: empty.map(ago),
                 usage: match requested % 6 {
-                    0 => Usage::Unknown {
-                        why: "no answer".to_owned(),
-                    },
+                    0 => Usage::Unknown { why: text() },
                     1 | 2 => {
                         let (used, capacity) = (requested / 3, requested / 2);
                         Usage::Known(Figures {
@@ -372,26 +314,13 @@ const OUTSIDE: [Object; 3] = [
     Object::Ingress,
 ];
 
-fn observation() -> impl Strategy<Value = Observation> {
-    let deletion = (any::<bool>(), -100_000..100_000_i64).prop_map(|(keep, ago)| Deletion {
-        requested_at: now() - Duration::seconds(ago),
-        reclaim: if keep {
-            ReclaimPolicy::Retain
-        } else {
-            ReclaimPolicy::Delete
-        },
-    });
-    let admission = prop_oneof![
-        6 => Just(Admission::Accepted),
-        1 => Just(Admission::Kept(vec![refusal()])),
-        1 => Just(Admission::Refused(vec![refusal(), refusal()])),
-    ];
-    let set = (
-        option::weighted(0.9, revision()),
-        0..7_u32,
-        prop::bool::weighted(0.1),
-    )
-        .prop_map(|(update_revision, replicas, deleting)| StatefulSet {
+prop_compose! {
+    fn stateful_set()(
+        update_revision in option::weighted(0.9, revision()),
+        replicas in 0..7_u32,
+        deleting in prop::bool::weighted(0.1),
+    ) -> StatefulSet {
+        StatefulSet {
             uid: "set".to_owned(),
             replicas,
             update_revision,
@@ -399,84 +328,71 @@ fn observation() -> impl Strategy<Value = Observation> {
             proven: replicas % 2 == 0,
             outdated: None,
             deleting,
-        });
-    (
-        (
-            phase(),
-            option::weighted(0.2, deletion),
-            prop::bool::weighted(0.9),
-            prop::bool::weighted(0.1),
-            any::<bool>(),
-        ),
-        admission,
-        vec(presence(), Object::ALL.len() + OUTSIDE.len()),
-        option::weighted(0.9, set),
-        vec(broker(), 0..7),
-        0..6_u32,
-        vec("[a-z]{1,5}", 0..3),
-        (
-            partitions(),
-            any::<bool>(),
-            vec(moved(), 0..4),
-            any::<bool>(),
-            any::<bool>(),
-            option::weighted(0.2, restore()),
-        ),
-    )
-        .prop_map(
-            |(head, admission, objects, stateful_set, brokers, replicas, dependents, scaling)| {
-                let (partitions, formed, moves, rebalance, keep, restore) = scaling;
-                Observation {
-                    seen_at: now(),
-                    windows: Vec::new(),
-                    min_ready: std::time::Duration::from_secs(30),
-                    recorded: head.0,
-                    deletion: head.1,
-                    finalizer: head.2,
-                    paused: head.3,
-                    adopt_volumes: head.4,
-                    exposure: head.4.then_some(Exposure::Outside),
-                    admission,
-                    certificate: (replicas % 2 == 0).then(|| Certificate {
-                        awaited: (head.0 == Some(Phase::Pending)).then(|| "why".to_owned()),
-                        ends_soon: rebalance,
-                    }),
-                    objects: Object::ALL
-                        .into_iter()
-                        .chain(OUTSIDE)
-                        .zip(objects)
-                        .collect(),
-                    stateful_set,
-                    restore,
-                    brokers: (0..)
-                        .zip(brokers)
-                        .map(|(ordinal, broker)| numbered(ordinal, broker))
-                        .collect(),
-                    replicas,
-                    storage_bytes: 1 << 30,
-                    auto_expand: rebalance.then_some(AutoExpand {
-                        at_percent: 80,
-                        max_bytes: 1 << 62,
-                    }),
-                    capabilities: clustered(),
-                    dependents,
-                    partitions,
-                    formed,
-                    moves,
-                    rebalance,
-                    scale_in: if keep {
-                        ReclaimPolicy::Retain
-                    } else {
-                        ReclaimPolicy::Delete
-                    },
-                }
-            },
-        )
+        }
+    }
+}
+
+prop_compose! {
+    fn observation()(
+        recorded in option::of(proptest::sample::select(Phase::ALL.to_vec())),
+        deletion in option::weighted(0.2, (policy(), -100_000..100_000_i64)),
+        finalizer in prop::bool::weighted(0.9),
+        paused in prop::bool::weighted(0.1),
+        [adopt_volumes, formed, rebalance] in any::<[bool; 3]>(),
+        admission in prop_oneof![
+            6 => Just(Admission::Accepted),
+            1 => Just(Admission::Kept(vec![refusal()])),
+            1 => Just(Admission::Refused(vec![refusal(), refusal()])),
+        ],
+        objects in vec(presence(), Object::ALL.len() + OUTSIDE.len()),
+        stateful_set in option::weighted(0.9, stateful_set()),
+        brokers in vec(broker(), 0..7),
+        replicas in 0..6_u32,
+        dependents in vec("[a-z]{1,5}", 0..3),
+        partitions in partitions().boxed(),
+        moves in vec(moved(), 0..4),
+        scale_in in policy(),
+        restore in option::weighted(0.2, restore()).boxed(),
+    ) -> Observation {
+        Observation {
+            min_ready: std::time::Duration::from_secs(30),
+            recorded,
+            deletion: deletion.map(|(reclaim, seconds)| Deletion {
+                requested_at: ago(seconds),
+                reclaim,
+            }),
+            finalizer,
+            paused,
+            adopt_volumes,
+            exposure: adopt_volumes.then_some(Exposure::Outside),
+            admission,
+            certificate: (replicas % 2 == 0).then(|| Certificate {
+                awaited: (recorded == Some(Phase::Pending)).then(text),
+                ends_soon: rebalance,
+            }),
+            objects: Object::ALL.into_iter().chain(OUTSIDE).zip(objects).collect(),
+            stateful_set,
+            restore,
+            brokers: (0..).zip(brokers).map(|(ordinal, it)| numbered(ordinal, it)).collect(),
+            replicas,
+            auto_expand: rebalance.then_some(AutoExpand {
+                at_percent: 80,
+                max_bytes: 1 << 62,
+            }),
+            dependents,
+            partitions,
+            formed,
+            moves,
+            rebalance,
+            scale_in,
+            ..common::cluster(&[])
+        }
+    }
 }
 
 #[test]
 fn any_observed_cluster_state_leads_to_a_safe_decision() {
-    check("cluster", observation(), |o| {
+    check(observation(), |o| {
         let decision = common::next(&o, now());
         prop_assert_eq!(&decision, &common::next(&o, now()));
         crate::common::cluster_holds(&o, &decision).map_err(TestCaseError::fail)?;
@@ -498,7 +414,7 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
 
 #[test]
 fn surplus_brokers_do_not_affect_the_rollout_plan() {
-    check("beyond", observation(), |mut o| {
+    check(observation(), |mut o| {
         let wanted = o.replicas as usize;
         let with = cluster::plan::rollout::plan(&o);
         o.brokers.truncate(wanted);
@@ -509,16 +425,11 @@ fn surplus_brokers_do_not_affect_the_rollout_plan() {
 
 #[test]
 fn the_decision_after_a_failed_step_is_a_valid_phase_transition() {
-    check("failed", (observation(), ".{0,20}"), |(o, error)| {
+    check((observation(), ".{0,20}"), |(o, error)| {
         let decision = common::next(&o, now());
         for step in &decision.steps {
             let failed = cluster::step_failed(&decision, step, &error);
             prop_assert!(failed.illegal_transition.is_none() && failed.steps.is_empty());
-            prop_assert!(
-                Kind::Cluster
-                    .table()
-                    .allows(Some(decision.phase), failed.phase)
-            );
             sound(
                 Kind::Cluster,
                 Some(decision.phase),
@@ -533,7 +444,7 @@ fn the_decision_after_a_failed_step_is_a_valid_phase_transition() {
 
 #[test]
 fn diagnosis_of_an_unavailable_broker_always_names_it() {
-    check("diagnosis", (broker(), 0..100_u32), |(broker, ordinal)| {
+    check((broker(), 0..100_u32), |(broker, ordinal)| {
         let broker = Broker { ordinal, ..broker };
         match diagnosis::diagnose(&broker, now()) {
             diagnosis::Health::Available => prop_assert!(broker.pod.is_some_and(|pod| pod.is_up())),
@@ -547,11 +458,11 @@ fn diagnosis_of_an_unavailable_broker_always_names_it() {
 
 #[test]
 fn version_parsing_never_panics_and_round_trips() {
-    check("version", ".{0,20}", |text| {
+    check(".{0,20}", |text| {
         let _ = cluster::admission::version_key(&text);
         Ok(())
     });
-    check("version parts", any::<[u64; 3]>(), |[a, b, c]| {
+    check(any::<[u64; 3]>(), |[a, b, c]| {
         prop_assert_eq!(
             cluster::admission::version_key(&format!("{a}.{b}.{c}")),
             Some([a, b, c])

@@ -1,8 +1,6 @@
 //! Every reason is documented and used.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
 
 use rivven_fsm::Reason;
 use rivven_fsm::later::all_reasons;
@@ -23,27 +21,11 @@ const RESERVED: [(Reason, &str); 3] = [
     ),
 ];
 
-/// The sources below a folder, except the file that defines the reasons.
-#[allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
-fn sources(folder: &Path) -> String {
-    let entries = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let others = entries.filter(|path| !path.ends_with("reason.rs"));
-    others
-        .map(|path| {
-            if path.is_dir() {
-                sources(&path)
-            } else {
-                fs::read_to_string(path).unwrap()
-            }
-        })
-        .collect()
-}
-
 #[test]
 fn every_reason_is_used() {
-    let sources = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let mut modules = crate::floors::modules();
+    modules.retain(|(name, _)| name != "reason");
+    let sources: String = modules.into_iter().map(|(_, source)| source).collect();
     let reported: BTreeSet<&str> = sources
         .split("Reason::")
         .skip(1)

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rivven_fsm::retention::{
     Dated, Kept, Listed, Log, Risk, Rules, Schedule, Scope, Unread, Weighed,
 };
@@ -78,33 +77,40 @@ impl Partition {
     }
 }
 
+/// Only the topic `orders` has a limit.
+pub fn rules(orders: Kept) -> Rules {
+    Rules {
+        scope: Scope::Managed,
+        default: Kept::ALL,
+        named: BTreeMap::from([("orders".to_owned(), orders)]),
+        all_read: true,
+    }
+}
+
+fn listed() -> Vec<Listed> {
+    vec![Listed {
+        name: "orders".to_owned(),
+        shown: Some((1, Arc::default())),
+    }]
+}
+
 /// Runs one check. Returns whether nothing is left to read.
 fn look(
     schedule: &mut Schedule,
     partition: &mut Partition,
     limit: u64,
-    start: &str,
+    starts: u32,
     now: i64,
 ) -> bool {
     let orders = Kept {
         bytes: limit.cast_signed(),
         ..Kept::ALL
     };
-    let named = BTreeMap::from([("orders".to_owned(), orders)]);
-    let rules = Rules {
-        scope: Scope::Managed,
-        default: Kept::ALL,
-        named,
-        all_read: true,
-    };
-    if !schedule.is_due(start, &rules, now) {
+    let rules = rules(orders);
+    if !schedule.is_due(&starts.to_string(), &rules, now) {
         return true;
     }
-    let listed = Listed {
-        name: "orders".to_owned(),
-        shown: Some((1, Arc::default())),
-    };
-    schedule.begin(&rules, vec![listed], now, now);
+    schedule.begin(&rules, listed(), now, now);
     assert_eq!(schedule.to_weigh(Duration::ZERO).len(), 1);
     schedule.see(BTreeMap::from([(
         "orders".to_owned(),
@@ -170,15 +176,8 @@ fn event() -> impl Strategy<Value = Event> {
 
 #[test]
 fn size_retention_keeps_at_least_the_limit_and_only_slightly_more() {
-    let rng_seed = RngSeed::Fixed(crate::seed::seed(CASES));
-    let config = Config {
-        cases: CASES,
-        rng_seed,
-        failure_persistence: None,
-        ..Config::default()
-    };
     let limit = prop_oneof![Just(0), 1_u64..5_000, 5_000_u64..30_000_000];
-    let outcome = TestRunner::new(config).run(&(limit, vec(event(), 1..40)), |(limit, events)| {
+    let outcome = crate::runner(CASES).run(&(limit, vec(event(), 1..40)), |(limit, events)| {
         let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
         let (mut now, mut starts, mut largest, mut marks) = (0, 0, 0, false);
         for event in events {
@@ -209,24 +208,12 @@ fn size_retention_keeps_at_least_the_limit_and_only_slightly_more() {
                 }
                 Event::OperatorRestarted => schedule = Schedule::default(),
             }
-            look(
-                &mut schedule,
-                &mut partition,
-                limit,
-                &starts.to_string(),
-                now,
-            );
+            look(&mut schedule, &mut partition, limit, starts, now);
         }
         // Eventually all published records are read.
         for _ in 0..60 {
             now += 61 * MINUTE;
-            look(
-                &mut schedule,
-                &mut partition,
-                limit,
-                &starts.to_string(),
-                now,
-            );
+            look(&mut schedule, &mut partition, limit, starts, now);
         }
         let left = partition.bytes_from(partition.first);
         let most = limit + limit / 20 + largest;
@@ -237,13 +224,7 @@ fn size_retention_keeps_at_least_the_limit_and_only_slightly_more() {
         );
         Ok(())
     });
-    assert!(
-        outcome.is_ok(),
-        "{}",
-        outcome
-            .err()
-            .map_or_else(String::new, |error| error.to_string())
-    );
+    outcome.unwrap();
 }
 
 #[test]
@@ -252,7 +233,7 @@ fn size_retention_reads_only_the_newest_records_and_each_only_once() {
     let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
     (0..200_000).for_each(|n| partition.publish(1000, true, n % 10_000 == 0));
     let mut looks = 1;
-    while !look(&mut schedule, &mut partition, LIMIT, "1", 0) {
+    while !look(&mut schedule, &mut partition, LIMIT, 1, 0) {
         looks += 1;
     }
     let left = partition.bytes_from(partition.first);
@@ -271,14 +252,14 @@ fn size_retention_reads_only_the_newest_records_and_each_only_once() {
     partition.returned = 0;
     for minute in 1..60 {
         partition.publish(1000, true, false);
-        look(&mut schedule, &mut partition, LIMIT, "1", minute * MINUTE);
+        look(&mut schedule, &mut partition, LIMIT, 1, minute * MINUTE);
     }
     assert_eq!(partition.returned, 0);
-    look(&mut schedule, &mut partition, LIMIT, "1", 60 * MINUTE);
+    look(&mut schedule, &mut partition, LIMIT, 1, 60 * MINUTE);
     assert_eq!(partition.returned, 59 * 1000);
     // Many new records are read once, and as many old ones are deleted.
     (0..10_000).for_each(|n| partition.publish(1000, true, n == 0));
-    look(&mut schedule, &mut partition, LIMIT, "1", 61 * MINUTE);
+    look(&mut schedule, &mut partition, LIMIT, 1, 61 * MINUTE);
     assert!(
         (9_000_000..11_000_000).contains(&partition.returned),
         "{}",
@@ -291,7 +272,7 @@ fn size_retention_reads_only_the_newest_records_and_each_only_once() {
 fn records_that_cannot_exceed_the_limit_are_not_read() {
     let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
     (0..100).for_each(|_| partition.publish(10_000_000, true, false));
-    assert!(look(&mut schedule, &mut partition, 1 << 30, "1", 0));
+    assert!(look(&mut schedule, &mut partition, 1 << 30, 1, 0));
     assert_eq!(
         partition.returned, 0,
         "100 records of at most 10 MiB are no 1 GiB"
@@ -311,19 +292,9 @@ fn size_retention_skips_the_offset_gap_of_a_rebuild_in_few_requests() {
             bytes: 10_000_000,
             ..Kept::ALL
         };
-        let named = BTreeMap::from([("orders".to_owned(), orders)]);
-        let rules = Rules {
-            scope: Scope::Managed,
-            default: Kept::ALL,
-            named,
-            all_read: true,
-        };
-        let listed = Listed {
-            name: "orders".to_owned(),
-            shown: Some((1, Arc::default())),
-        };
+        let rules = rules(orders);
         let mut schedule = Schedule::default();
-        schedule.begin(&rules, vec![listed], 0, 0);
+        schedule.begin(&rules, listed(), 0, 0);
         schedule.see(BTreeMap::from([("orders".to_owned(), vec![log])]));
         let mut requests = 0;
         while let Some(unread) = schedule.unread() {

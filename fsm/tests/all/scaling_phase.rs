@@ -2,9 +2,9 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::Phase::{Degraded, Ready, Scaling};
-use rivven_fsm::cluster::{Observation, Partitions, decide};
+use rivven_fsm::cluster::{Observation, decide};
 
-use crate::common::{State, WANTED, cluster, knows, members, now, partition, pod};
+use crate::common::{State, WANTED, cluster, knows, members, now, one_partition, pod};
 
 #[test]
 fn a_new_voter_may_be_late_but_a_failure_beside_it_is_degraded() {
@@ -18,7 +18,7 @@ fn a_new_voter_may_be_late_but_a_failure_beside_it_is_degraded() {
     assert_eq!(phase(|it| it.recorded = Some(Ready)), Degraded);
     assert_eq!(phase(|it| it.brokers[0].pod = None), Degraded);
     assert_eq!(
-        phase(|it| it.partitions = Partitions::Known([partition(0, &[0], &[], 1)].into())),
+        phase(|it| it.partitions = one_partition(&[0], &[], 1)),
         Degraded
     );
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::now;
 use crate::common::topics::a_topic;
+use crate::common::values::text;
+use crate::common::{assert_status, now};
 use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason, topic};
 
 #[test]
@@ -47,12 +48,7 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         (copies(9), Reason::BrokerCannotReplicate),
     ] {
         let decision = topic::decide(&o, now());
-        assert_eq!(
-            (decision.phase, decision.reason),
-            (Phase::Ready, reason),
-            "{}",
-            decision.message
-        );
+        assert_status(&decision, Phase::Ready, reason);
         let accepted = decision.condition(ConditionType::SpecAccepted).unwrap();
         assert_eq!(
             (accepted.status, accepted.reason),
@@ -66,19 +62,14 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         // A configuration change is still applied.
         o.requested.config = requested("1");
         let decision = topic::decide(&o, now());
-        assert_eq!(
-            (decision.phase, decision.reason),
-            (Phase::Upgrading, Reason::ConfigAltering)
-        );
+        assert_status(&decision, Phase::Upgrading, Reason::ConfigAltering);
         assert_eq!(
             decision.steps,
             [topic::Step::Configure {
                 entries: requested("1")
             }]
         );
-        o.reported = topic::Reported::Unknown {
-            why: "reset".to_owned(),
-        };
+        o.reported = topic::Reported::Unknown { why: text() };
         assert_eq!(topic::decide(&o, now()).reason, Reason::BrokerUnreachable);
     }
     // A topic that is not adopted yet has never been in use under this spec, so it stays Pending.

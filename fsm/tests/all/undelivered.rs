@@ -1,5 +1,6 @@
 //! Counting and reporting the records that sinks lose.
 
+use crate::common::assert_contains;
 use std::ops::Range;
 
 use rivven_fsm::connect::{Committed, SharedGroups, Subscription};
@@ -80,10 +81,7 @@ fn lost_records_are_counted_once_and_the_condition_message_stays_short() {
         .condition(ConditionType::RecordsDelivered)
         .unwrap()
         .message;
-    assert!(
-        message.contains("25 records of topic orders that sink s"),
-        "{message}"
-    );
+    assert_contains(message, "25 records of topic orders that sink s");
     assert!(
         message.contains("lost 9993 records") && message.len() < 4096,
         "{message}"

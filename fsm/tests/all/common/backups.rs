@@ -2,11 +2,11 @@
 
 use chrono::Duration;
 use rivven_fsm::Phase;
-use rivven_fsm::backup::{Object, Observation, RequestedSpec, Step, Success};
+use rivven_fsm::backup::{Object, Observation, RequestedSpec, Success};
 use rivven_fsm::cluster::Presence;
 
-use super::connects::ready_cluster;
 use super::now;
+use super::values::ready_cluster;
 
 /// A successful backup with this many records, and this many missing ones.
 pub fn saved(records: u64, gaps: u64) -> Success {
@@ -26,7 +26,7 @@ pub fn a_backup(change: impl FnOnce(&mut Observation)) -> Observation {
         recorded: Some(Phase::Ready),
         deletion: false,
         requested: RequestedSpec::default(),
-        cluster: ready_cluster(),
+        cluster: ready_cluster(1),
         prerequisites: Vec::new(),
         objects: vec![(Object::CronJob, Presence::Current)],
         noted: Some(saved(10, 0)),
@@ -37,21 +37,4 @@ pub fn a_backup(change: impl FnOnce(&mut Observation)) -> Observation {
     };
     change(&mut observed);
     observed
-}
-
-/// Applies the effect of a step to the observation.
-pub fn later(observed: &mut Observation, step: &Step) {
-    let mut set = |object: Object, presence: Presence| {
-        let found = observed.objects.iter_mut().find(|(of, _)| *of == object);
-        if let Some((_, is)) = found {
-            *is = presence;
-        }
-    };
-    match step {
-        Step::Apply(object) => set(*object, Presence::Current),
-        Step::Delete { object, .. } => set(*object, Presence::Deleting),
-        Step::Note(success) => {
-            (observed.noted, observed.unnoted) = (Some(success.clone()), None);
-        }
-    }
 }

@@ -7,24 +7,26 @@
 )]
 
 pub mod backups;
-pub mod connects;
+pub mod edit;
 pub mod invariants;
 pub mod restores;
 pub mod situations;
 pub mod topics;
+pub mod values;
 
 use std::sync::Arc;
 
 use chrono::{DateTime, Duration, Utc};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{
-    Admission, Answer, Broker, Capabilities, Claim, Container, LastExit, Membership, MissingPod,
-    Object, Observation, Operations, Partitions, Pod, Presence, ReclaimPolicy, Resize, StatefulSet,
-    Step, Unschedulable, Usage, decide_next, diagnosis,
+    Admission, Answer, Broker, Capabilities, Claim, Container, Membership, MissingPod, Move,
+    Object, Observation, Operations, Partitions, Plan, Pod, Presence, ReclaimPolicy, RequestedSpec,
+    Resize, StatefulSet, Step, Unschedulable, Usage, decide_next, diagnosis,
 };
 use rivven_fsm::{Cause, Decision, Phase, Reason};
 
 pub use invariants::{cluster_holds, cluster_holds_at, sound};
+use values::{exit, text, waiting};
 
 /// The fixed time of the tests, which read no clock.
 pub fn now() -> DateTime<Utc> {
@@ -33,35 +35,27 @@ pub fn now() -> DateTime<Utc> {
 
 /// The capabilities of a released broker.
 pub fn standalone() -> Capabilities {
-    Capabilities {
-        clustering: false,
-        dns_addresses: false,
-        tls: false,
-        auth: false,
-        acls: false,
-        partition_metadata: false,
-        durable_topic_config: false,
-        online_growth_when_full: false,
-        crash_safe_records: false,
-        health_split: false,
-        retention: false,
-    }
+    capabilities(false)
 }
 
 /// The capabilities of a broker that supports everything.
 pub fn clustered() -> Capabilities {
+    capabilities(true)
+}
+
+fn capabilities(all: bool) -> Capabilities {
     Capabilities {
-        clustering: true,
-        dns_addresses: true,
-        tls: true,
-        auth: true,
-        acls: true,
-        partition_metadata: true,
-        durable_topic_config: true,
-        online_growth_when_full: true,
-        crash_safe_records: true,
-        health_split: true,
-        retention: true,
+        clustering: all,
+        dns_addresses: all,
+        tls: all,
+        auth: all,
+        acls: all,
+        partition_metadata: all,
+        durable_topic_config: all,
+        online_growth_when_full: all,
+        crash_safe_records: all,
+        health_split: all,
+        retention: all,
     }
 }
 
@@ -99,8 +93,6 @@ impl State {
 
 pub const WANTED: &str = "new";
 pub const OLD: &str = "old";
-/// The command that shows the log of an exited container.
-pub const LOGS: &str = "kubectl logs x --previous";
 
 pub fn pod(ordinal: u32, revision: &str, ready: bool) -> Pod {
     Pod {
@@ -141,24 +133,11 @@ pub fn health(healthy: bool, leader: bool) -> Answer {
 
 /// Every broker's response during a leader election.
 pub fn electing() -> Answer {
-    match health(false, false) {
-        Answer::Reported {
-            healthy,
-            version,
-            node_id,
-            leader,
-            membership,
-            ..
-        } => Answer::Reported {
-            healthy,
-            down: false,
-            version,
-            node_id,
-            leader,
-            membership,
-        },
-        other => other,
+    let mut answer = health(false, false);
+    if let Answer::Reported { down, .. } = &mut answer {
+        *down = false;
     }
+    answer
 }
 
 /// The membership that a broker reports in a cluster of `brokers`.
@@ -202,20 +181,6 @@ pub fn claim(ordinal: u32, ours: bool, bound: bool) -> Claim {
     }
 }
 
-fn crashed(pod: &mut Pod) {
-    pod.restarts = 4;
-    pod.container = Container::Waiting {
-        reason: "CrashLoopBackOff".to_owned(),
-        message: "back-off 40s".to_owned(),
-    };
-    pod.last_exit = Some(LastExit {
-        code: 1,
-        reason: "Error".to_owned(),
-        log: "no such option".to_owned(),
-        command: LOGS.to_owned(),
-    });
-}
-
 /// A broker in the given state.
 pub fn broker(ordinal: u32, state: State, leader: bool, claim: Option<Claim>) -> Broker {
     let mut answer = Answer::NotAsked;
@@ -225,21 +190,18 @@ pub fn broker(ordinal: u32, state: State, leader: bool, claim: Option<Claim>) ->
         State::Unasked => made.ready = true,
         State::Silent => {
             made.ready = true;
-            answer = Answer::Missing {
-                why: "timeout".to_owned(),
-            };
+            answer = Answer::Missing { why: text() };
         }
         State::Well | State::OutdatedWell => {
             made.ready = true;
             answer = health(true, leader);
         }
-        State::CrashLoop | State::OutdatedBroken => crashed(&mut made),
-        State::ImagePull => {
-            made.container = Container::Waiting {
-                reason: "ImagePullBackOff".to_owned(),
-                message: "not found".to_owned(),
-            };
+        State::CrashLoop | State::OutdatedBroken => {
+            made.restarts = 4;
+            made.container = waiting("CrashLoopBackOff");
+            made.last_exit = Some(exit(1, "Error", "no such option"));
         }
+        State::ImagePull => made.container = waiting("ImagePullBackOff"),
         State::Unschedulable => {
             made.unschedulable = Some(Unschedulable {
                 message: "0/1 nodes".to_owned(),
@@ -333,56 +295,61 @@ pub fn partition(id: u32, replicas: &[u32], in_sync: &[u32], min_in_sync: u32) -
     }
 }
 
+pub fn one_partition(replicas: &[u32], in_sync: &[u32], min_in_sync: u32) -> Partitions {
+    Partitions::Known([partition(0, replicas, in_sync, min_in_sync)].into())
+}
+
+/// A recorded move of a replica of [`one_partition`].
+pub fn one_move(from: u32, to: u32, copies: u32) -> Vec<Move> {
+    vec![Move {
+        topic: "orders".into(),
+        partition: 0,
+        from,
+        to,
+        copies,
+    }]
+}
+
 /// The classes of partition state that decisions distinguish, for `brokers` brokers.
-pub fn partition_classes(brokers: u32) -> Vec<(&'static str, Partitions)> {
+pub fn partition_classes(brokers: u32) -> Vec<Partitions> {
     let all: Vec<u32> = (0..brokers).collect();
-    let known = |partitions: Vec<Partition>| Partitions::Known(partitions.into());
+    let one_copy_each = all.iter().map(|o| partition(*o, &[*o], &[*o], 1));
     let mut classes = vec![
-        ("unreplicated", Partitions::Unreplicated),
-        (
-            "unknown",
-            Partitions::Unknown {
-                why: "timeout".to_owned(),
-            },
-        ),
-        ("no topic", Partitions::Known(Arc::new([]))),
-        (
-            "one copy each",
-            known(all.iter().map(|o| partition(*o, &[*o], &[*o], 1)).collect()),
-        ),
-        (
-            "none to spare",
-            known(vec![partition(0, &all, &all, brokers)]),
-        ),
-        (
-            "one to spare",
-            known(vec![partition(0, &all, &all, (brokers - 1).max(1))]),
-        ),
-        ("offline", known(vec![partition(0, &all, &[], 1)])),
+        Partitions::Unreplicated,
+        Partitions::Unknown { why: text() },
+        Partitions::Known(Arc::new([])),
+        Partitions::Known(one_copy_each.collect()),
+        // No replica to spare, one to spare, and none in sync.
+        one_partition(&all, &all, brokers),
+        one_partition(&all, &all, (brokers - 1).max(1)),
+        one_partition(&all, &[], 1),
     ];
-    for behind in 0..brokers {
-        let in_sync: Vec<u32> = all.iter().copied().filter(|o| *o != behind).collect();
-        classes.push((
-            "one behind, at the minimum",
-            known(vec![partition(0, &all, &in_sync, brokers - 1)]),
-        ));
-        classes.push((
-            "one behind, above it",
-            known(vec![partition(0, &all, &in_sync, 1)]),
-        ));
-        classes.push((
-            "the only one in sync",
-            known(vec![partition(0, &all, &[behind], 1)]),
-        ));
+    for broker in 0..brokers {
+        let others: Vec<u32> = all.iter().copied().filter(|o| *o != broker).collect();
+        // The broker is behind, at the minimum and above it, or it alone is in sync.
+        classes.push(one_partition(&all, &others, brokers - 1));
+        classes.push(one_partition(&all, &others, 1));
+        classes.push(one_partition(&all, &[broker], 1));
     }
     classes
 }
 
-pub fn refusal() -> Cause {
-    Cause {
-        reason: Reason::InvalidSpec,
-        message: "replicas: must be odd".to_owned(),
+pub fn requested(replicas: u32, version: &str) -> RequestedSpec {
+    RequestedSpec {
+        replicas,
+        version: version.to_owned(),
+        storage_bytes: 1 << 30,
+        storage_class: String::new(),
+        tls: false,
+        auth: false,
+        token: false,
+        problems: Vec::new(),
+        unsupported: Vec::new(),
     }
+}
+
+pub fn refusal() -> Cause {
+    Cause::new(Reason::InvalidSpec, "replicas: must be odd")
 }
 
 pub fn well(broker: &Broker) -> bool {
@@ -399,6 +366,23 @@ pub fn next(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     decide_next(observed, &Operations::default(), now)
 }
 
+pub fn steps_of(plan: Plan) -> Vec<Step> {
+    match plan {
+        Plan::Act { steps, .. } => steps,
+        _ => Vec::new(),
+    }
+}
+
+#[track_caller]
+pub fn assert_status<S>(it: &Decision<S>, phase: Phase, reason: Reason) {
+    assert_eq!((it.phase, it.reason), (phase, reason), "{}", it.message);
+}
+
+#[track_caller]
+pub fn assert_contains(message: &str, part: &str) {
+    assert!(message.contains(part), "{part:?} is not in {message:?}");
+}
+
 /// A generator that gives the same numbers on every machine. A failing run prints its seed.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
@@ -410,5 +394,13 @@ impl Random {
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % n
+    }
+
+    pub fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.below(length as u64)).unwrap_or(0)
+    }
+
+    pub fn number(&mut self, below: u32) -> u32 {
+        u32::try_from(self.below(below.into())).unwrap_or(0)
     }
 }

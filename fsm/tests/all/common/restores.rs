@@ -4,8 +4,8 @@ use rivven_fsm::Phase;
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::restore::{Observation, Outcome, RequestedSpec};
 
-use super::connects::ready_cluster;
 use super::now;
+use super::values::ready_cluster;
 
 /// The outcome of a Job for the spec `what`.
 pub fn restored(what: &str, dry_run: bool) -> Outcome {
@@ -28,7 +28,7 @@ pub fn a_restore(change: impl FnOnce(&mut Observation)) -> Observation {
             what: "this".to_owned(),
             ..RequestedSpec::default()
         },
-        cluster: ready_cluster(),
+        cluster: ready_cluster(1),
         prerequisites: Vec::new(),
         job: Some(Presence::Current),
         noted: None,

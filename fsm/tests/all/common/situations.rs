@@ -4,7 +4,8 @@ use rivven_fsm::Reason;
 use rivven_fsm::cluster::{Admission, Answer, Membership, Observation, Partitions};
 use rivven_fsm::window::Window;
 
-use super::{State, cluster, knows, now, partition};
+use super::edit::pod_mut;
+use super::{State, cluster, knows, now, one_partition, partition};
 
 /// Partitions with these replicas, all in sync.
 pub fn on(replicas: &[&[u32]]) -> Partitions {
@@ -18,30 +19,29 @@ pub fn rolling(states: &[State], change: impl FnOnce(&mut Observation)) -> Obser
     observed
 }
 
+/// Three brokers, of which the first is outdated.
+pub fn upgrading(change: impl FnOnce(&mut Observation)) -> Observation {
+    rolling(&[State::OutdatedWell, State::Well, State::Well], change)
+}
+
 /// Broker 0 is outdated, and the given replicas are in sync.
 pub fn partitions(in_sync: &[u32]) -> Observation {
-    let known = Partitions::Known([partition(0, &[0, 1, 2], in_sync, 2)].into());
-    rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
-        o.partitions = known;
-    })
+    upgrading(|o| o.partitions = one_partition(&[0, 1, 2], in_sync, 2))
 }
 
 pub fn kept(reason: Reason) -> Admission {
-    Admission::Kept(vec![rivven_fsm::Cause {
+    Admission::Kept(vec![rivven_fsm::Cause::new(
         reason,
-        message: "broker 2 did not come back".to_owned(),
-    }])
+        "broker 2 did not come back",
+    )])
 }
 
 /// Broker 1 has been ready for `seconds`, and `minReadySeconds` is 10.
 pub fn settled(seconds: i64) -> Observation {
-    rolling(&[State::OutdatedWell, State::Well, State::Well], |o| {
+    upgrading(|o| {
         o.min_ready = std::time::Duration::from_secs(10);
         let since = now() - chrono::Duration::seconds(seconds);
-        o.brokers[1]
-            .pod
-            .iter_mut()
-            .for_each(|pod| pod.ready_changed = Some(since));
+        pod_mut(o, 1).ready_changed = Some(since);
     })
 }
 
@@ -59,9 +59,7 @@ pub fn nightly(at: chrono::DateTime<chrono::Utc>, hours: i64) -> Window {
 pub fn never() -> Window {
     Window {
         schedule: "0 2 31 2 *".to_owned(),
-        time_zone: "UTC".to_owned(),
-        minutes: 30,
-        frees_disk: false,
+        ..nightly(now(), 0)
     }
 }
 

@@ -12,21 +12,20 @@ use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
 };
 use super::run::Checks;
-use super::shared::{foreign, missing_secret, stopped, text, unavailable};
 use super::world::{Event, SETTLE, Script, World};
 use crate::common::backups::{a_backup, saved};
-use crate::common::connects::{pod, ready_cluster};
-use crate::common::now;
+use crate::common::values::{foreign, ready_cluster, secret, stopped, text, unavailable};
+use crate::common::{now, pod};
 
 #[derive(Clone)]
 pub struct Backup {
-    seen: Observation,
+    pub seen: Observation,
     findings: Findings,
     /// The Job, the CronJob and the Deployment, in the order of [`Object`].
     objects: [Presence; 3],
     /// A run is to start, or to be retried.
     is_due: bool,
-    lost_records: u64,
+    pub lost_records: u64,
 }
 
 impl World for Backup {
@@ -50,7 +49,7 @@ impl World for Backup {
         "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
         "the spec asks for something unsupported" => w.seen.requested.unsupported = vec![text()],
         "the spec becomes risky" => (w.findings.job.not_allowed, w.findings.job.on_broker_volume) = (vec![text()], Some(text())),
-        "a Secret is deleted" => w.seen.prerequisites = missing_secret(),
+        "a Secret is deleted" => w.seen.prerequisites = secret(Some(false)),
         "the object is deleted" => w.seen.deletion = true,
         "the attempt fails" => w.seen.failed = w.seen.running.take(),
         "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
@@ -64,7 +63,7 @@ impl World for Backup {
             (w.seen.due, w.is_due) = (None, false);
         },
         "an attempt starts" => if w.is_due || w.seen.last().is_some_and(|it| it.new_gaps > 0) {
-            w.seen.running = Some(pod(true, false));
+            w.seen.running = Some(pod(0, "", true));
         },
     };
     const STARTS: &[Script] = &[&[], &[SETTLE]];
@@ -152,7 +151,7 @@ impl World for Backup {
 
     fn repair(&mut self) {
         (self.seen.requested, self.findings) = (RequestedSpec::default(), Self::new().findings);
-        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(), Vec::new());
+        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(1), Vec::new());
         self.is_due |= self.seen.last().is_some();
         for object in self.objects.iter_mut().filter(|it| **it == foreign()) {
             *object = Presence::Missing;

@@ -11,7 +11,7 @@ use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::cluster::{Admission, Presence};
 use rivven_fsm::connect::guards::GUARDS;
 use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::connect::{Findings, Input, Object, Role, Step, Subscription, Topics};
+use rivven_fsm::connect::{Findings, Input, Object, Observation, Role, Step, Subscription, Topics};
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
 
@@ -19,21 +19,39 @@ use super::catalog::Property::{
     CheckedFirst, HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart,
     RunsOnce, ValidSpec, WithinPolicy,
 };
-use super::run::Checks;
-use super::shared::{foreign, missing_secret, stopped, text, unavailable};
+use super::run::{Checks, Run};
+use super::workers::{Workers, connector, wanted};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::connects::{Actor, ConnectWorld, connector, ready_cluster, wanted};
 use crate::common::now;
+use crate::common::values::{foreign, ready_cluster, secret, stopped, text, unavailable};
+
+const SOURCES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// A new connect that has only these sources, and already has its Service.
+pub fn with_sources(replicas: u32, names: &[&str]) -> Run<Connect> {
+    let mut run = Run::<Connect>::after(&[]);
+    run.world.workers = Workers::new(replicas, names);
+    run.world.service = Presence::Current;
+    run
+}
+
+/// A connect whose sources run, modified by `change`.
+pub fn a_connect(change: impl FnOnce(&mut Observation)) -> Observation {
+    let mut run = with_sources(2, &SOURCES[..3]);
+    run.settle();
+    run.assert_safe("three sources");
+    change(&mut run.world.workers.o);
+    run.world.workers.o
+}
 
 #[derive(Clone)]
 pub struct Connect {
-    workers: ConnectWorld,
+    pub workers: Workers,
     findings: Findings,
     service: Presence,
     /// The workers whose Deployment lacks a changed setting.
     outdated: Vec<u32>,
     is_silent: bool,
-    ran_twice: bool,
     requested: PodSettings,
     history: History<PodSettings>,
     is_job_slow: bool,
@@ -123,14 +141,10 @@ impl Connect {
         self.history.halt = choice.halt;
     }
 
-    /// Lets the actor work on the Deployment and on the Job with this number.
-    fn act(&mut self, actor: fn(u32) -> Actor, n: u32) {
-        for index in [n, FIRST_JOB + n] {
-            let has_pod = self.workers.pods.iter().any(|pod| pod.worker == index);
-            if has_pod || self.workers.deployments.contains_key(&index) {
-                self.ran_twice |= self.workers.act(actor(index)).is_err();
-            }
-        }
+    /// Lets the actor work on every fifth Job, because there can be more Jobs than numbers.
+    fn jobs(&mut self, act: fn(&mut Workers, u32), n: u32) {
+        act(&mut self.workers, FIRST_JOB + n);
+        act(&mut self.workers, FIRST_JOB + n + 5);
     }
 
     fn toggle(&mut self, name: &str) {
@@ -175,9 +189,13 @@ impl World for Connect {
     const EVENTS: &[Event<Self>] = events! { |w, n|
         "replicas is set to {n}" => w.workers.o.requested.replicas = n,
         "a setting changes" => w.outdated = (0..5).collect(),
-        "source {n} is added or removed" => w.toggle(&n.to_string()),
-        "a finite source is added or removed" => w.toggle("finite"),
-        "the finite source ends" => w.act(Actor::End, 0),
+        "source {n} is added or removed" => w.toggle(SOURCES[n as usize]),
+        "source {n} gets a new, finite spec" => {
+            w.workers.editions += 1;
+            w.workers.ends.insert(connector(SOURCES[n as usize]), w.workers.editions);
+        },
+        "source {n} becomes continuous" => w.workers.ends.remove(&connector(SOURCES[n as usize])),
+        "the source of Job {n} ends" => w.jobs(Workers::complete, n),
         "the spec becomes invalid" => w.workers.o.requested.problems = vec![text()],
         "the spec asks for something unsupported" => w.workers.o.requested.unsupported = vec![text()],
         "the spec asks for something forbidden" => w.workers.o.requested.not_allowed = vec![text()],
@@ -186,10 +204,12 @@ impl World for Connect {
         "paused is set" => w.workers.o.paused = true,
         "the object is deleted" => w.workers.o.deletion = Some(now()),
         "the finalizer is removed" => w.workers.o.finalizer = false,
-        "a Secret is deleted" => w.workers.o.prerequisites = missing_secret(),
+        "a Secret is deleted" => w.workers.o.prerequisites = secret(Some(false)),
         "somebody else takes the Service's name" => w.service = foreign(),
-        "worker {n} is evicted" => w.act(Actor::Drain, n),
-        "worker {n} is deleted" => w.act(Actor::Delete, n),
+        "worker {n} is evicted" => w.workers.stop(n, |_| true),
+        "Job {n} is evicted" => w.workers.stop(FIRST_JOB + n, |_| true),
+        "worker {n} is deleted" => w.workers.delete(n),
+        "Job {n} is deleted" => w.jobs(Workers::delete, n),
         "the pod settings change" => w.requested.number += 1,
         "a policy refuses the pod settings" => { w.requested.number += 1; w.requested.is_refused = true; },
         "the Job of a check is slow" => w.is_job_slow = true,
@@ -207,9 +227,12 @@ impl World for Connect {
         "the cluster bans the namespace" => w.workers.o.cluster = Cluster::NotAllowed,
     };
     const ACTORS: &[Event<Self>] = events! { |w, n|
-        "the controller syncs worker {n}" => w.act(Actor::Controller, n),
-        "worker {n} gets its missing pod" => w.act(Actor::ReplicaSet, n),
-        "the kubelet syncs worker {n}" => w.act(Actor::Kubelet, n),
+        "the controller syncs worker {n}" => w.workers.controller(n),
+        "the controller syncs Job {n}" => w.jobs(Workers::controller, n),
+        "worker {n} gets its missing pod" => w.workers.create_pod(n),
+        "Job {n} gets its missing pod" => w.jobs(Workers::create_pod, n),
+        "the kubelet syncs worker {n}" => w.workers.kubelet(n),
+        "the kubelet syncs Job {n}" => w.jobs(Workers::kubelet, n),
     };
     const STARTS: &[Script] = &[
         &[],
@@ -231,15 +254,15 @@ impl World for Connect {
         (&[SETTLE], &[("a setting changes", 0)], &[Upgrading, Ready]),
         (
             &[SETTLE],
-            &[("source {n} is added or removed", 0)],
+            &[("source {n} is added or removed", 4)],
             &[Upgrading, Ready],
         ),
     ];
 
     fn new() -> Self {
-        let mut workers = ConnectWorld::new(2, &["a", "b", "c", "sink"]);
+        let mut workers = Workers::new(2, &["a", "b", "c", "sink"]);
         workers.o.requested.connectors[3].id.role = Role::Sink;
-        workers.ends.insert(connector("finite"), 1);
+        workers.ends.insert(connector("d"), 0);
         let mut findings = Findings::default();
         findings.login = Confirmation::Confirmed;
         let requested = PodSettings {
@@ -259,7 +282,6 @@ impl World for Connect {
             service: Presence::Missing,
             outdated: Vec::new(),
             is_silent: false,
-            ran_twice: false,
         }
     }
 
@@ -287,7 +309,7 @@ impl World for Connect {
         let decision = Input::new(subject, seen, &self.findings).decide();
         checks.guards("spec", GUARDS, seen);
         checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
-        checks.require(RunsOnce, !self.ran_twice);
+        checks.require(RunsOnce, !self.workers.ran_twice);
         let must_stop = seen.deletion.is_some() || seen.cluster == Cluster::NotAllowed;
         checks.require(
             PauseStopsWrites,
@@ -342,10 +364,9 @@ impl World for Connect {
             checks.require(LoginFirst, self.findings.login == Confirmation::Confirmed);
             if self.outdated.contains(index) {
                 self.outdated.retain(|other| other != index);
-                self.ran_twice |= self.workers.act(Actor::Drain(*index)).is_err();
+                self.workers.stop(*index, |_| true);
             }
         }
-        self.workers.steps += 1;
         match step {
             Step::Apply(Object::Service) => self.service = Presence::Current,
             Step::Apply(Object::CheckJob) => self.findings.rollout.job = Some(Presence::Current),
@@ -355,10 +376,12 @@ impl World for Connect {
 
     fn repair(&mut self) {
         let seen = &mut self.workers.o;
-        (seen.cluster, seen.paused, seen.prerequisites) = (ready_cluster(), false, Vec::new());
+        (seen.cluster, seen.paused, seen.prerequisites) = (ready_cluster(1), false, Vec::new());
         let spec = &mut seen.requested;
         [spec.problems, spec.unsupported, spec.not_allowed] = Default::default();
-        spec.connectors[0].refusal = None;
+        for it in &mut spec.connectors {
+            it.refusal = None;
+        }
         self.workers.failing.clear();
         self.requested.is_refused = false;
         self.requested.number += u32::from(self.history.halt.is_some());

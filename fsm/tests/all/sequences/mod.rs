@@ -10,23 +10,23 @@ macro_rules! events {
     };
 }
 
-mod backup;
+pub mod backup;
 #[allow(
     dead_code,
     reason = "`necessity` and the generated reference use the rest"
 )]
 mod catalog;
 pub mod cluster;
-mod connect;
+pub mod connect;
 mod coverage;
 #[cfg(feature = "guard-switch")]
 mod necessity;
 mod restore;
 pub mod run;
 mod search;
-pub mod shared;
-mod topic;
+pub mod topic;
 mod user;
+pub mod workers;
 pub mod world;
 
 use self::world::World;

@@ -10,10 +10,10 @@ use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
 };
 use super::run::Checks;
-use super::shared::{foreign, missing_secret, stopped, text, unavailable};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::connects::{pod, ready_cluster};
+use crate::common::pod;
 use crate::common::restores::{a_restore, restored};
+use crate::common::values::{foreign, ready_cluster, secret, stopped, text, unavailable};
 
 const DRY_RUN: &str = "dry run";
 
@@ -50,7 +50,7 @@ impl World for Restore {
         "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
         "the spec asks for something unsupported" => w.seen.requested.unsupported = vec![text()],
         "the spec becomes risky" => (w.findings.job.not_allowed, w.findings.job.on_broker_volume) = (vec![text()], Some(text())),
-        "a Secret is deleted" => w.seen.prerequisites = missing_secret(),
+        "a Secret is deleted" => w.seen.prerequisites = secret(Some(false)),
         "the object is deleted" => w.seen.deletion = true,
         "the attempt fails" => w.seen.failed = w.seen.running.take(),
         "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
@@ -62,7 +62,7 @@ impl World for Restore {
         "the attempt succeeds" => if let (Some(_), Some((what, is_done))) = (w.seen.running.take(), &mut w.job) {
             (w.seen.unnoted, w.seen.failed, *is_done) = (Some(restored(what, what == DRY_RUN)), None, true);
         },
-        "an attempt starts" => if let Some((_, false)) = w.job { w.seen.running = Some(pod(true, false)); },
+        "an attempt starts" => if let Some((_, false)) = w.job { w.seen.running = Some(pod(0, "", true)); },
     };
     const STARTS: &[Script] = &[&[], &[("dryRun is set", 0), SETTLE]];
     const CHANGES: &[(Script, Script, &[Phase])] = &[(
@@ -141,7 +141,7 @@ impl World for Restore {
     fn repair(&mut self) {
         self.seen.requested.problems.clear();
         self.seen.requested.unsupported.clear();
-        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(), Vec::new());
+        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(1), Vec::new());
         (self.findings.job.login, self.is_name_taken) = (Confirmation::Confirmed, false);
     }
 

@@ -180,7 +180,7 @@ impl<W: World> Run<W> {
     pub fn random_round(&mut self, random: &mut Random) -> Vec<W::Step> {
         let mut steps = Vec::new();
         for _ in 0..=W::ACTORS.len() {
-            let actor = usize::try_from(random.below(W::ACTORS.len() as u64 + 1)).unwrap_or(0);
+            let actor = random.index(W::ACTORS.len() + 1);
             if actor < W::ACTORS.len() {
                 (0..5).for_each(|n| self.turn(Turn::Actor(actor, n)));
             } else if !self.has_ended() {

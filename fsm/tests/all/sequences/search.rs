@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
+use proptest::test_runner::TestError;
 use rivven_fsm::Phase;
 
 use super::catalog::Property;
@@ -115,14 +115,7 @@ fn search<W: World, T: std::fmt::Debug>(
     };
     let prepared: Vec<_> = starts.iter().map(|script| begin(script, None)).collect();
     let coverage = RefCell::new(Coverage::default());
-    let mut runner = TestRunner::new(Config {
-        cases,
-        rng_seed: RngSeed::Fixed(crate::seed::seed(cases)),
-        failure_persistence: None,
-        max_shrink_iters: 5_000,
-        ..Config::default()
-    });
-    let outcome = runner.run(&(0..starts.len(), strategy), |(start, drawn)| {
+    let outcome = crate::runner(cases).run(&(0..starts.len(), strategy), |(start, drawn)| {
         let mut run = prepared[start].clone();
         play(&mut run, start, &drawn);
         coverage.borrow_mut().add(run.coverage);

@@ -15,13 +15,13 @@ use super::catalog::Property::{
     HonestStatus, OnlyOwnObjects, RecordsStay, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
-use super::shared::{stopped, text, unavailable};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::topics::TopicWorld;
+use crate::common::topics::a_topic;
+use crate::common::values::{ready_cluster, stopped, text, unavailable};
 
 /// The topic on the broker.
 #[derive(Clone, Default)]
-struct Stored {
+pub struct Stored {
     partitions: u32,
     replicas: u32,
     config: BTreeMap<String, String>,
@@ -30,19 +30,13 @@ struct Stored {
 
 #[derive(Clone)]
 pub struct Topic {
-    seen: Observation,
+    pub seen: Observation,
     findings: Findings,
-    stored: Option<Stored>,
-    is_silent: bool,
+    pub stored: Option<Stored>,
+    /// A new topic shows the records of an earlier one with its name.
+    has_leftovers: bool,
+    pub is_silent: bool,
     now: DateTime<Utc>,
-}
-
-fn cluster(brokers: u32) -> Cluster {
-    Cluster::Ready {
-        uid: "here".to_owned(),
-        replicates: brokers > 1,
-        brokers,
-    }
 }
 
 impl World for Topic {
@@ -53,10 +47,10 @@ impl World for Topic {
         "a partition is added" => w.seen.requested.partitions += 1,
         "partitions is set to 1" => w.seen.requested.partitions = 1,
         "replicationFactor is set to {n} + 1" => w.seen.requested.replication = n + 1,
-        "a setting becomes {n}" => w.seen.requested.config.insert("key".to_owned(), n.to_string()),
+        "a setting becomes {n}" => w.seen.requested.config.insert("retention.ms".to_owned(), n.to_string()),
         "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
         "access rules are added" => (w.seen.acls, w.findings.rules) = (Acls::Written, Some(TopicRules::default())),
-        "adoption is requested" => w.seen.adopt = true,
+        "adoption is toggled" => w.seen.adopt ^= true,
         "the cluster's owner forbids adoption" => w.seen.adoptable = false,
         "the object is deleted" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
         "the finalizer is removed" => w.seen.finalizer = false,
@@ -64,10 +58,17 @@ impl World for Topic {
         "a newer object names the topic" => w.seen.heir = Some(Heir { name: text(), uid: text() }),
         "a namespace becomes unreadable" => w.seen.unread = Some(text()),
         "a client creates the topic" => w.stored.get_or_insert(Stored { partitions: 3, replicas: 1, ..Stored::default() }),
+        // The operator takes its claim back when its own creation fails.
+        "a client creates the topic just before the operator" => if w.stored.is_none() {
+            w.stored = Some(Stored { partitions: 1, replicas: 1, ..Stored::default() });
+            w.seen.mark = None;
+        },
+        "an earlier topic has left records" => w.has_leftovers = true,
         "a client deletes the topic" => w.stored = None,
         "the broker forgets the settings" => if let Some(it) = &mut w.stored { it.config.clear(); },
         "the broker stops answering" => w.is_silent = true,
-        "the cluster has {n} + 1 brokers" => w.seen.cluster = cluster(n + 1),
+        "the cluster has {n} + 1 brokers" => w.seen.cluster = ready_cluster(n + 1),
+        "the cluster is replaced" => if let Cluster::Ready { uid, .. } = &mut w.seen.cluster { uid.push('2'); },
         "the cluster is stopped" => w.seen.cluster = stopped(),
         "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
         "the cluster withholds the name" => {
@@ -79,12 +80,13 @@ impl World for Topic {
     const ACTORS: &[Event<Self>] = &[("nothing happens", |_, _| {})];
     const STARTS: &[Script] = &[
         &[],
+        &[("an earlier topic has left records", 0)],
         &[SETTLE],
         &[SETTLE, ("a partition is added", 0)],
         &[SETTLE, ("a setting becomes {n}", 0)],
         &[
             ("a client creates the topic", 0),
-            ("adoption is requested", 0),
+            ("adoption is toggled", 0),
         ],
     ];
     const CHANGES: &[(Script, Script, &[Phase])] = &[
@@ -98,9 +100,16 @@ impl World for Topic {
 
     fn new() -> Self {
         Self {
-            seen: TopicWorld::new().o,
+            seen: a_topic(|it| {
+                it.finalizer = false;
+                it.mark = None;
+                it.requested
+                    .config
+                    .insert("retention.ms".to_owned(), "1".to_owned());
+            }),
             findings: Findings::default(),
             stored: None,
+            has_leftovers: false,
             is_silent: false,
             now: crate::common::now(),
         }
@@ -145,8 +154,14 @@ impl World for Topic {
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         let seen = &mut self.seen;
+        let is_ours =
+            matches!(&seen.cluster, Cluster::Ready { uid, .. } if seen.mark.as_ref() == Some(uid));
         if step.asks_broker() {
-            checks.require(OnlyOwnObjects, seen.mark.is_some() && seen.older.is_none());
+            checks.require(
+                RecordsStay,
+                seen.deletion.is_none() || *step == Step::DeleteTopic,
+            );
+            checks.require(OnlyOwnObjects, is_ours && seen.older.is_none());
             checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
             checks.require(
                 ValidSpec,
@@ -155,7 +170,7 @@ impl World for Topic {
         }
         match (step, &mut self.stored) {
             (Step::Claim { cluster_uid }, stored) => {
-                if stored.is_some() && seen.mark.is_none() {
+                if stored.is_some() && !is_ours {
                     checks.require(OnlyOwnObjects, seen.adopt && seen.unread.is_none());
                     checks.require(WithinPolicy, seen.adoptable);
                 }
@@ -179,13 +194,16 @@ impl World for Topic {
                     partitions: *partitions,
                     replicas,
                     config: BTreeMap::new(),
-                    has_old_records: *anew,
+                    has_old_records: *anew && self.has_leftovers,
                 });
             }
             (Step::Empty { .. }, Some(it)) => {
                 checks.require(RecordsStay, std::mem::take(&mut it.has_old_records));
             }
-            (Step::Grow { partitions }, Some(it)) => it.partitions = *partitions,
+            (Step::Grow { partitions }, Some(it)) => {
+                checks.require(RecordsStay, it.partitions < *partitions);
+                it.partitions = *partitions;
+            }
             (Step::Configure { entries }, Some(it)) => it.config.extend(entries.clone()),
             (Step::DeleteTopic, stored) => {
                 checks.require(
@@ -202,7 +220,7 @@ impl World for Topic {
 
     fn repair(&mut self) {
         let seen = &mut self.seen;
-        (seen.cluster, seen.older, seen.unread) = (cluster(5), None, None);
+        (seen.cluster, seen.older, seen.unread) = (ready_cluster(5), None, None);
         (seen.adopt, seen.adoptable, self.is_silent) = (true, true, false);
         seen.requested.problems.clear();
         if let Some(it) = &self.stored {

@@ -12,9 +12,8 @@ use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
-use super::shared::{foreign, stopped, text, unavailable, unreadable};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::connects::ready_cluster;
+use crate::common::values::{foreign, ready_cluster, stopped, text, unavailable, unreadable};
 
 #[derive(Clone)]
 pub struct User {
@@ -68,7 +67,7 @@ impl World for User {
     )];
 
     fn new() -> Self {
-        let mut seen = Observation::new("x".to_owned(), ready_cluster());
+        let mut seen = Observation::new("x".to_owned(), ready_cluster(1));
         seen.has_logins = true;
         Self {
             seen,
@@ -143,7 +142,7 @@ impl World for User {
 
     fn repair(&mut self) {
         let seen = &mut self.seen;
-        (seen.cluster, seen.has_logins, seen.password_problem) = (ready_cluster(), true, None);
+        (seen.cluster, seen.has_logins, seen.password_problem) = (ready_cluster(1), true, None);
         (seen.refusals, self.is_policy_full) = (Vec::new(), false);
         if [foreign(), unreadable()].contains(&seen.secret) {
             seen.secret = Presence::Missing;

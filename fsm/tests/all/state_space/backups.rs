@@ -1,37 +1,34 @@
 //! Backups in any state.
 
 use chrono::Duration;
-use rivven_fsm::cluster::{Container, LastExit, Prerequisite, Presence};
-use rivven_fsm::{Kind, Phase, backup};
+use rivven_fsm::cluster::{Container, Presence};
+use rivven_fsm::{Decision, Kind, Phase, Reason, backup};
 
-use super::{OBJECTS, clusters, presence};
+use super::{clusters, decide_from, is_stuck, presences};
 use crate::common::backups::{a_backup, saved};
+use crate::common::invariants::hold;
+use crate::common::values::{exit, secret, text};
 use crate::common::{now, phases, pod, sound};
 
 fn observations() -> Vec<backup::Observation> {
     let mut all = Vec::new();
     for cluster in clusters() {
-        for class in OBJECTS.into_iter().chain(["surplus"]) {
+        for presence in presences()
+            .into_iter()
+            .chain([Presence::Surplus { uid: text() }])
+        {
             for bits in 0..512_u32 {
                 let bit = |nth: u32| bits & (1 << nth) > 0;
                 all.push(a_backup(|o| {
                     o.cluster = cluster.clone();
-                    o.objects[0].1 = match class {
-                        "surplus" => Presence::Surplus {
-                            uid: "u".to_owned(),
-                        },
-                        class => presence(class),
-                    };
+                    o.objects[0].1 = presence.clone();
                     o.deletion = bit(0);
                     o.requested.suspended = bit(1);
                     if bit(2) {
                         o.requested.problems = vec!["schedule: none".to_owned()];
                     }
                     if bit(3) {
-                        o.prerequisites = vec![Prerequisite {
-                            what: "Secret s".to_owned(),
-                            present: None,
-                        }];
+                        o.prerequisites = secret(None);
                     }
                     o.noted = bit(4).then(|| saved(10, 1));
                     o.unnoted = bit(5).then(|| saved(12, 2));
@@ -45,35 +42,29 @@ fn observations() -> Vec<backup::Observation> {
     all
 }
 
+fn holds(o: &backup::Observation, d: &Decision<backup::Step>) -> Result<(), String> {
+    let notes = matches!(d.steps[..], [backup::Step::Note(_), ..]);
+    hold!(
+        notes == (o.unnoted.is_some() && !o.deletion),
+        "a success is forgotten"
+    );
+    // A watch reports changes of the backup's pod.
+    let rests = d.reason == Reason::BackupRunning || d.phase == Phase::Terminating;
+    hold!(rests || !is_stuck(d), "a dead end");
+    sound(Kind::Backup, o.recorded, o.deletion, d)
+}
+
 #[test]
 fn every_backup_state_has_a_valid_decision_and_none_is_stuck() {
     let mut visited = 0;
     for mut o in observations() {
-        o.recorded = None;
-        let erased = backup::decide(&o, now());
-        for recorded in phases() {
-            o.recorded = recorded;
-            let decision = backup::decide(&o, now());
-            sound(Kind::Backup, recorded, o.deletion, &decision)
-                .unwrap_or_else(|what| panic!("{what}\n{o:#?}\n{decision:#?}"));
-            assert_eq!(decision.steps, erased.steps, "{o:#?}");
-            let notes = |step: &backup::Step| matches!(step, backup::Step::Note(_));
-            assert_eq!(
-                decision.steps.first().is_some_and(notes),
-                o.unnoted.is_some() && !o.deletion,
-                "a success is forgotten: {o:#?}"
-            );
-            // These states need no requeue: a watch reports changes of the backup's pod and cluster.
-            let rests = matches!(decision.phase, Phase::Ready | Phase::Degraded)
-                || decision.reason == rivven_fsm::Reason::BackupRunning;
-            let goes_on = decision.requeue.is_some() || !decision.blocked_by.is_empty();
-            let ends = o.deletion || recorded == Some(Phase::Terminating);
-            assert!(
-                rests || goes_on || ends,
-                "a dead end: {o:#?}\n{decision:#?}"
-            );
-            visited += 1;
-        }
+        visited += decide_from(
+            phases(),
+            &mut o,
+            |o, it| o.recorded = it,
+            backup::decide,
+            holds,
+        );
     }
     println!("backup: states visited: {visited}");
     assert!(visited >= 200_000, "{visited} is too few");
@@ -84,12 +75,7 @@ fn backup_with_exit_code_0_is_not_reported_failed_before_its_pod_succeeds() {
     let ended = |code| {
         let mut pod = pod(0, "", false);
         pod.container = Container::Terminated;
-        pod.last_exit = Some(LastExit {
-            code,
-            reason: "Completed".to_owned(),
-            log: String::new(),
-            command: String::new(),
-        });
+        pod.last_exit = Some(exit(code, "Completed", ""));
         backup::decide(&a_backup(|o| o.running = Some(pod)), now()).phase
     };
     assert_eq!(ended(0), Phase::Ready);

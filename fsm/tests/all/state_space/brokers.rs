@@ -6,7 +6,8 @@ use rivven_fsm::cluster::{
     self, Admission, Deletion, Object, Observation, Presence, ReclaimPolicy, Step,
 };
 
-use super::{OBJECTS, every_broker_state, from_every_phase, presence};
+use super::{every_broker_state, from_every_phase, presences};
+use crate::common::edit::{claim_mut, claims_mut};
 use crate::common::{
     self, State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
 };
@@ -82,13 +83,13 @@ fn with_set(o: &mut Observation, (set, claims): (&str, &str)) {
     }
 }
 
-fn every_object_class(o: &Observation, paused: &[bool], mut visit: impl FnMut(&mut Observation)) {
-    for class in OBJECTS {
+fn every_object_class(o: &Observation, mut visit: impl FnMut(&mut Observation)) {
+    for presence in presences() {
         for set in SETS {
             for finalizer in [true, false] {
-                for paused in paused {
+                for paused in [false, true] {
                     let mut o = o.clone();
-                    (o.finalizer, o.paused) = (finalizer, *paused);
+                    (o.finalizer, o.paused) = (finalizer, paused);
                     with_set(&mut o, set);
                     let object = if set.0 == "absent" {
                         Object::StatefulSet
@@ -97,12 +98,7 @@ fn every_object_class(o: &Observation, paused: &[bool], mut visit: impl FnMut(&m
                     };
                     for (other, is) in &mut o.objects {
                         if *other == object {
-                            *is = presence(class);
-                        } else if set.0 == "absent"
-                            && *other == Object::StatefulSet
-                            && *is == Presence::Current
-                        {
-                            *is = Presence::Missing;
+                            *is = presence.clone();
                         }
                     }
                     visit(&mut o);
@@ -119,7 +115,7 @@ fn every_cluster_state_has_a_valid_decision_and_none_is_stuck() {
     for replicas in 1..=3 {
         every_broker_state(replicas, |states| {
             let base = cluster(states);
-            every_object_class(&base, &[false, true], |o| {
+            every_object_class(&base, |o| {
                 visited += from_every_phase(o, recorded.next(replicas));
             });
         });
@@ -140,7 +136,7 @@ fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
             ] {
                 let mut base = cluster(states);
                 base.admission = admission;
-                every_object_class(&base, &[false, true], |o| {
+                every_object_class(&base, |o| {
                     visited += from_every_phase(o, &recorded);
                     if matches!(o.admission, Admission::Kept(_)) {
                         let kept = common::next(o, now());
@@ -188,7 +184,7 @@ fn no_restart_takes_a_partition_below_its_min_isr() {
             if replicas == 4 && unreplicated.is_empty() {
                 return;
             }
-            for (_, partitions) in &classes {
+            for partitions in &classes {
                 o.partitions = partitions.clone();
                 visited += from_every_phase(&mut o, recorded.next(replicas));
                 let steps = common::next(&o, now()).steps;
@@ -228,7 +224,7 @@ fn cluster_deletion_steps_run_in_order_from_every_state() {
                             });
                             (o.finalizer, o.admission, o.paused) = (finalizer, admission, going);
                             with_set(&mut o, set);
-                            for claim in o.brokers.iter_mut().filter_map(|b| b.claim.as_mut()) {
+                            for claim in claims_mut(&mut o) {
                                 claim.deleting = going;
                             }
                             visited += from_every_phase(&mut o, recorded.next(replicas));
@@ -255,7 +251,7 @@ fn existing_volume_is_adopted_only_with_the_adoption_annotation() {
                     .for_each(|(_, is)| *is = Presence::Missing);
                 o.adopt_volumes = adopt;
                 o.brokers = vec![broker(0, State::Absent, true, Some(claim(0, ours, true)))];
-                o.brokers[0].claim.as_mut().unwrap().deleting = deleting;
+                claim_mut(&mut o, 0).deleting = deleting;
                 let decision = common::next(&o, now());
                 cluster_holds(&o, &decision).unwrap();
                 let adopted = decision

@@ -7,14 +7,13 @@ use rivven_fsm::{ConditionType, Kind, Phase, Reason};
 
 use crate::common::invariants::sound;
 use crate::common::situations::nightly;
+use crate::common::values::text;
 use crate::common::{State, cluster, now, phases, standalone};
 
 const RUNNING: &str = "running";
 
 fn canaries() -> Vec<Canary> {
-    let unknown = Topic::Unknown {
-        why: "timeout".to_owned(),
-    };
+    let unknown = Topic::Unknown { why: text() };
     let mut probes = vec![None];
     for topic in [Topic::Found, Topic::Missing, Topic::Deleted, unknown] {
         for refusal in [None, Some("disk full".to_owned())] {
@@ -44,7 +43,7 @@ fn canaries() -> Vec<Canary> {
     all
 }
 
-fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -> Observation {
+pub fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -> Observation {
     let mut o = cluster(&[state]);
     (o.capabilities, o.partitions, o.paused) = (standalone(), Partitions::Unreplicated, paused);
     o.windows.extend(closed.then(|| nightly(now(), 5)));

@@ -11,8 +11,8 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::{Decision, Phase, Reason};
 
-use crate::common::situations::nightly;
-use crate::common::{State, claim, cluster, knows, now, standalone};
+use super::canary::single;
+use crate::common::{State, claim, knows, now};
 
 const DELAY: Duration = Duration::from_mins(1);
 
@@ -25,11 +25,8 @@ fn observations(state: State) -> Vec<Observation> {
         for replicas in [Some(1), Some(0), None] {
             for bits in 0..8 {
                 let [paused, closed, grows] = [1, 2, 4].map(|bit| bits & bit != 0);
-                let mut o = cluster(&[state]);
+                let mut o = single(state, [paused, closed, grows, false]);
                 knows(&mut o, 0, Membership::Alone);
-                (o.capabilities, o.paused) = (standalone(), paused);
-                o.windows.extend(closed.then(|| nightly(now(), 5)));
-                o.storage_bytes *= if grows { 2 } else { 1 };
                 o.brokers[0].claim.clone_from(&claim);
                 if let Some((set, replicas)) = o.stateful_set.as_mut().zip(replicas) {
                     set.replicas = replicas;

@@ -4,7 +4,8 @@ use rivven_fsm::Reason;
 use rivven_fsm::cluster::{Answer, Membership, Step};
 
 use super::from_every_phase;
-use crate::common::{self, State, cluster, health, members, now, phases};
+use crate::common::edit::pod_mut;
+use crate::common::{self, State, cluster, health, knows, members, now, phases};
 
 /// The memberships that a broker may report, and whether it claims to lead. `None`: no response.
 fn membership_answers(replicas: u32) -> Vec<Option<(Membership, bool)>> {
@@ -35,33 +36,20 @@ fn cluster_is_bootstrapped_once_and_with_all_brokers() {
                 let mut o = cluster(&vec![State::Well; replicas as usize]);
                 o.formed = formed;
                 let mut rest = index;
-                for (ordinal, broker) in (0..).zip(&mut o.brokers) {
-                    let pod = broker.pod.as_mut().unwrap();
-                    pod.ready = is_ready;
+                for ordinal in 0..replicas {
+                    pod_mut(&mut o, ordinal).ready = is_ready;
+                    let broker = &mut o.brokers[ordinal as usize];
                     broker.answer = Answer::NotAsked;
                     if let Some((membership, leader)) = &classes[rest % classes.len()] {
                         broker.answer = health(is_ready, *leader && ordinal == replicas - 1);
-                        if let Answer::Reported {
-                            membership: known, ..
-                        } = &mut broker.answer
-                        {
-                            known.clone_from(membership);
-                        }
+                        knows(&mut o, ordinal, membership.clone());
                     }
                     rest /= classes.len();
                 }
                 visited += from_every_phase(&mut o, &recorded);
                 let decision = common::next(&o, now());
-                begun += decision
-                    .steps
-                    .iter()
-                    .filter(|s| matches!(s, Step::Bootstrap { .. }))
-                    .count() as u64;
-                noted += decision
-                    .steps
-                    .iter()
-                    .filter(|s| matches!(s, Step::MarkFormed))
-                    .count() as u64;
+                begun += u64::from(decision.steps.contains(&Step::Bootstrap { founder: 0 }));
+                noted += u64::from(decision.steps.contains(&Step::MarkFormed));
                 ready += u64::from(decision.reason == Reason::AsWanted);
             }
         }

@@ -17,48 +17,59 @@ mod summary;
 mod topics;
 mod users;
 
+use std::fmt::Debug;
+
+use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::{Observation, Presence};
-use rivven_fsm::{Kind, Phase, topic};
+use rivven_fsm::{Decision, Kind, Phase, topic};
 
-use crate::common::{self, State, cluster_holds, now, phases};
+use crate::common::values::{foreign, not_ready, stopped, text, unreadable};
+use crate::common::{State, cluster_holds, next, now, phases};
 
-pub const OBJECTS: [&str; 6] = [
-    "current", "missing", "drifted", "foreign", "unknown", "deleting",
-];
-
-pub fn presence(class: &str) -> Presence {
-    match class {
-        "missing" => Presence::Missing,
-        "drifted" => Presence::Drifted,
-        "foreign" => Presence::Foreign {
-            owner: "somebody".to_owned(),
-        },
-        "unknown" => Presence::Unknown {
-            why: "forbidden".to_owned(),
-        },
-        "deleting" => Presence::Deleting,
-        _ => Presence::Current,
-    }
+pub fn presences() -> [Presence; 6] {
+    use Presence::{Current, Deleting, Drifted, Missing};
+    [Current, Missing, Drifted, foreign(), unreadable(), Deleting]
 }
 
 /// Decides once for each recorded phase. Checks that the invariants hold, and that the steps do not
 /// depend on the recorded phase.
-pub fn from_every_phase(o: &mut Observation, phases: &[Option<Phase>]) -> u64 {
-    o.recorded = None;
-    let erased = common::next(o, now());
-    assert_eq!(erased, common::next(o, now()), "not deterministic: {o:?}");
+pub fn decide_from<O: Debug, S: Debug + PartialEq>(
+    phases: impl Iterator<Item = Option<Phase>>,
+    o: &mut O,
+    record: fn(&mut O, Option<Phase>),
+    decide: fn(&O, DateTime<Utc>) -> Decision<S>,
+    holds: fn(&O, &Decision<S>) -> Result<(), String>,
+) -> u64 {
+    record(o, None);
+    let erased = decide(o, now());
+    assert_eq!(erased, decide(o, now()), "not deterministic: {o:?}");
+    let mut visited = 0;
     for recorded in phases {
-        o.recorded = *recorded;
-        let decision = common::next(o, now());
-        if let Err(what) = cluster_holds(o, &decision) {
+        record(o, recorded);
+        let decision = decide(o, now());
+        if let Err(what) = holds(o, &decision) {
             panic!("{what}\n{o:#?}\n{decision:#?}");
         }
+
         assert_eq!(
             decision.steps, erased.steps,
             "steps depend on the recorded phase: {o:#?}"
         );
+        visited += 1;
     }
-    phases.len() as u64
+    visited
+}
+
+pub fn from_every_phase(o: &mut Observation, phases: &[Option<Phase>]) -> u64 {
+    let phases = phases.iter().copied();
+    decide_from(phases, o, |o, it| o.recorded = it, next, cluster_holds)
+}
+
+/// Whether a decision neither rests nor waits for anything.
+pub fn is_stuck<S>(d: &Decision<S>) -> bool {
+    !matches!(d.phase, Phase::Ready | Phase::Degraded)
+        && d.requeue.is_none()
+        && d.blocked_by.is_empty()
 }
 
 pub fn every_broker_state(replicas: u32, mut visit: impl FnMut(&[State])) {
@@ -81,18 +92,11 @@ pub fn clusters() -> Vec<topic::Cluster> {
     };
     vec![
         topic::Cluster::Missing,
-        topic::Cluster::Unknown {
-            why: "refused".to_owned(),
-        },
+        topic::Cluster::Unknown { why: text() },
         topic::Cluster::NotAllowed,
         topic::Cluster::Terminating,
-        topic::Cluster::Stopped {
-            uid: "here".to_owned(),
-        },
-        topic::Cluster::NotReady {
-            uid: "here".to_owned(),
-            phase: Phase::Degraded,
-        },
+        stopped(),
+        not_ready(Phase::Degraded),
         ready("here", true),
         ready("here", false),
         ready("replaced", true),
@@ -101,23 +105,11 @@ pub fn clusters() -> Vec<topic::Cluster> {
 
 #[test]
 fn malformed_spec_is_reported_from_every_phase() {
-    let mut visited = 0;
     for recorded in phases() {
         for kind in Kind::ALL {
-            let decision = rivven_fsm::Decision::<()>::malformed(
-                kind,
-                recorded,
-                "spec.replicas: not a number",
-            );
-            assert!(
-                decision.illegal_transition.is_none(),
-                "{kind} {recorded:?}: {:?}",
-                decision.illegal_transition
-            );
+            let decision = Decision::<()>::malformed(kind, recorded, "spec.replicas: not a number");
+            assert_eq!(decision.illegal_transition, None);
             assert!(decision.steps.is_empty());
-            visited += 1;
         }
     }
-    println!("malformed: states visited: {visited}");
-    assert_eq!(visited, 48);
 }

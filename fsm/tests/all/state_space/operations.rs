@@ -1,26 +1,26 @@
 //! Stopping and resizing, in every state of the brokers.
 
-use rivven_fsm::cluster::{Operations, PodResize, Step, decide_next};
+use rivven_fsm::cluster::{Operations, PodResize, Presence, Step, decide_next};
 use rivven_fsm::{Phase, Reason};
 
-use super::{OBJECTS, every_broker_state, presence};
-use crate::common::{State, cluster, next, now, phases};
+use super::{every_broker_state, presences};
+use crate::common::edit::claim_mut;
+use crate::common::{State, assert_status, cluster, next, now, phases};
 
 #[test]
 fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() {
     every_broker_state(2, |states| {
         let recorded = phases().filter(|phase| *phase != Some(Phase::Terminating));
-        for (recorded, objects) in recorded.flat_map(|phase| OBJECTS.map(|class| (phase, class))) {
+        for (recorded, objects) in
+            recorded.flat_map(|phase| presences().map(|class| (phase, class)))
+        {
             for bits in 0..32 {
                 let [stopped, paused, same_template, resizes, claim_deleted] =
                     [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
                 let (mut seen, mut operations) = (cluster(states), Operations::default());
                 (seen.recorded, seen.paused, seen.objects[5].1) =
-                    (recorded, paused, presence(objects));
-                seen.brokers[0]
-                    .claim
-                    .iter_mut()
-                    .for_each(|claim| claim.deleting = claim_deleted);
+                    (recorded, paused, objects.clone());
+                claim_mut(&mut seen, 0).deleting = claim_deleted;
                 (operations.stopped, operations.same_template) = (stopped, same_template);
                 operations
                     .resizes
@@ -31,17 +31,17 @@ fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() 
                     claim_deleted && !matches!(states[0], State::Absent | State::Terminating);
                 assert_eq!(decision.illegal_transition, None, "{seen:#?}");
                 if stopped && !paused && !at_risk {
-                    assert_eq!(
-                        (decision.phase, decision.reason),
-                        (Phase::Pending, Reason::Stopped)
-                    );
+                    assert_status(&decision, Phase::Pending, Reason::Stopped);
                     assert!(matches!(
                         decision.steps[..],
                         [Step::Scale { replicas: 0, .. }]
                     ));
                 } else if let [Step::ResizePod { .. }] = decision.steps[..] {
                     assert!(
-                        resizes && !paused && objects == "current" && states == [State::Well; 2],
+                        resizes
+                            && !paused
+                            && objects == Presence::Current
+                            && states == [State::Well; 2],
                         "{seen:#?}"
                     );
                 } else {

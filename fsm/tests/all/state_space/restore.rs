@@ -52,7 +52,7 @@ struct World {
 }
 
 impl World {
-    /// Mirrors the observation in `src/cluster/observe/restore.rs`.
+    /// Mirrors the observation in `src/cluster/observe/restore/`.
     fn observe(self) -> Observation {
         let mut o = cluster(&[State::Absent]);
         o.recorded = Some(Phase::Provisioning);
@@ -84,35 +84,28 @@ impl World {
             return o;
         }
         let mark = self.volume.and_then(|volume| volume.mark);
-        let restore = match (self.from, self.volume) {
-            (None, _) if mark.is_some() => Restore::Abandoned,
-            (None, _) | (Some(_), Some(Volume { mark: None, .. })) => return o,
-            (Some(_), None) => Restore::Wanted,
-            (from, Some(_)) if from != mark => Restore::Outdated,
-            _ => Restore::Writing {
-                done: None,
-                failed: None,
-                running: None,
-            },
-        };
-        let writes = matches!(restore, Restore::Writing { .. });
+        let writes = mark.is_some() && mark == self.from;
         let current = self
             .job
             .filter(|job| job.of_this && Some(job.source) == self.from && writes);
-        o.restore = Some(match current.map(|job| job.run) {
-            Some(run) => Restore::Writing {
-                done: (run == Run::Done).then(|| Restored {
+        let is = |run| current.is_some_and(|job| job.run == run);
+        o.restore = Some(match (self.from, self.volume) {
+            (None, _) if mark.is_some() => Restore::Abandoned,
+            (None, _) | (Some(_), Some(Volume { mark: None, .. })) => return o,
+            (Some(_), None) => Restore::Wanted,
+            _ if !writes => Restore::Outdated,
+            _ => Restore::Writing {
+                done: is(Run::Done).then(|| Restored {
                     point: "p".to_owned(),
                     records: 1,
                 }),
-                failed: (run == Run::Failed).then(|| {
+                failed: is(Run::Failed).then(|| {
                     let mut pod = pod(0, "", false);
                     pod.failed = Some("why".to_owned());
                     Box::new(pod)
                 }),
                 running: None,
             },
-            None => restore,
         });
         let presence = match self.job {
             _ if deleting => return o,

@@ -1,6 +1,5 @@
 //! Whether records may be deleted, in every state of a cluster and of its continuous backups.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rivven_fsm::Reason;
@@ -42,13 +41,7 @@ fn retention_deletes_records_only_if_every_precondition_holds() {
 }
 
 fn rules(time: Millis) -> Rules {
-    let named = BTreeMap::from([("orders".to_owned(), Kept { time, ..Kept::ALL })]);
-    Rules {
-        scope: Scope::Managed,
-        default: Kept::ALL,
-        named,
-        all_read: true,
-    }
+    crate::retention::rules(Kept { time, ..Kept::ALL })
 }
 
 fn backups(room: Room, caught_up: &[Option<Millis>]) -> Backups {

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use chrono::Duration;
-use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{Answer, Membership, Move, Observation, Partitions, ReclaimPolicy};
+use rivven_fsm::cluster::{Answer, Membership, Observation, Partitions, ReclaimPolicy};
 
 use super::from_every_phase;
-use crate::common::{self, State, claim, cluster, now, partition, phases};
+use crate::common::values::text;
+use crate::common::{
+    self, State, claim, cluster, health, knows, members, now, one_move, one_partition, partition,
+    phases,
+};
 
 /// The state of the broker with the highest ordinal, as far as scaling depends on it.
 #[derive(Clone, Copy, Debug)]
@@ -99,44 +102,20 @@ fn scaling_changes_one_broker_at_a_time_and_loses_no_replica() {
     let mut steps: BTreeMap<&str, u64> = BTreeMap::new();
     for brokers in 2..=4_u32 {
         let highest = brokers - 1;
-        let known = |partitions: Vec<Partition>| Partitions::Known(partitions.into());
-        let held = partition(0, &[0, highest], &[0, highest], 1);
-        let moves = |from, to| {
-            vec![Move {
-                topic: "orders".into(),
-                partition: 0,
-                from,
-                to,
-                copies: 1,
-            }]
-        };
+        let alone = one_partition(&[highest], &[highest], 1);
+        let copied = one_partition(&[0, highest], &[0, highest], 1);
+        let copying = one_partition(&[0, highest], &[highest], 1);
+        let uneven = (0..4).map(|id| partition(id, &[0], &[0], 1));
         let replicas = [
-            (
-                Partitions::Unknown {
-                    why: "timeout".to_owned(),
-                },
-                Vec::new(),
-            ),
+            (Partitions::Unknown { why: text() }, Vec::new()),
             (Partitions::Unreplicated, Vec::new()),
-            (known(vec![]), Vec::new()),
-            (
-                known(vec![partition(0, &[highest], &[highest], 1)]),
-                Vec::new(),
-            ),
-            (
-                known(vec![partition(0, &[highest], &[highest], 1)]),
-                moves(highest, 0),
-            ),
-            (known(vec![held.clone()]), moves(highest, 0)),
-            (
-                known(vec![partition(0, &[0, highest], &[highest], 1)]),
-                moves(highest, 0),
-            ),
-            (known(vec![held]), moves(0, highest)),
-            (
-                known((0..4).map(|id| partition(id, &[0], &[0], 1)).collect()),
-                Vec::new(),
-            ),
+            (Partitions::Known([].into()), Vec::new()),
+            (alone.clone(), Vec::new()),
+            (alone, one_move(highest, 0, 1)),
+            (copied.clone(), one_move(highest, 0, 1)),
+            (copying, one_move(highest, 0, 1)),
+            (copied, one_move(0, highest, 1)),
+            (Partitions::Known(uneven.collect()), Vec::new()),
         ];
         for top in tops() {
             for (partitions, moves) in &replicas {
@@ -184,7 +163,6 @@ fn scaling_changes_one_broker_at_a_time_and_loses_no_replica() {
 
 #[test]
 fn cluster_is_not_ready_while_a_surplus_broker_also_claims_leadership() {
-    use crate::common::{State, cluster, health, knows, members, now};
     let mut o = cluster(&[State::Well; 2]);
     o.replicas = 1;
     o.partitions = rivven_fsm::cluster::Partitions::Known([].into());

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use chrono::Duration;
-use rivven_fsm::{Kind, Phase, topic};
+use rivven_fsm::topic::decide;
+use rivven_fsm::{Decision, Kind, Phase, topic};
 
-use super::clusters;
+use super::{clusters, decide_from};
+use crate::common::invariants::hold;
+use crate::common::topics::a_topic;
+use crate::common::values::text;
 use crate::common::{now, phases, sound};
 
 fn seen() -> Vec<topic::Reported> {
     let mut seen = vec![
         topic::Reported::NotAsked,
-        topic::Reported::Unknown {
-            why: "reset".to_owned(),
-        },
+        topic::Reported::Unknown { why: text() },
         topic::Reported::Absent,
         topic::Reported::LeftOver {
             offsets: vec![(0, 7)],
@@ -37,10 +39,7 @@ fn seen() -> Vec<topic::Reported> {
     seen
 }
 
-fn topic_holds(
-    o: &topic::Observation,
-    d: &rivven_fsm::Decision<topic::Step>,
-) -> Result<(), String> {
+fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String> {
     sound(Kind::Topic, o.recorded, o.deletion.is_some(), d)?;
     let mine =
         matches!(&o.cluster, topic::Cluster::Ready { uid, .. } if o.mark.as_ref() == Some(uid));
@@ -105,17 +104,14 @@ fn topic_holds(
     if d.requeue.is_none() && d.steps.last().is_some_and(|step| !step.releases()) {
         return Err(format!("nothing follows {:?}", d.steps));
     }
-    if waits || rests {
-        Ok(())
-    } else {
-        Err("a dead end".to_owned())
-    }
+    hold!(waits || rests, "a dead end");
+    Ok(())
 }
 
 #[test]
 fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
     let mut visited = 0_u64;
-    let bits: Vec<u8> = (0..=255).collect();
+    let config = BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]);
     let heir = topic::Heir {
         name: "renamed".to_owned(),
         uid: "heir".to_owned(),
@@ -131,53 +127,29 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
         for seen in seen() {
             for mark in [None, Some("here".to_owned()), Some("gone".to_owned())] {
                 for (deletion, heir) in &deletions {
-                    for bit in &bits {
-                        let mut o = topic::Observation {
-                            recorded: None,
-                            deletion: (*deletion).map(|(delete_topic, ago)| topic::Deletion {
-                                requested_at: now() - Duration::seconds(ago),
-                                delete_topic,
-                            }),
-                            finalizer: bit & 1 > 0,
-                            requested: topic::RequestedSpec {
-                                topic: "t".to_owned(),
-                                partitions: 3,
-                                replication: if bit & 2 > 0 { 2 } else { 1 },
-                                config: BTreeMap::from([(
-                                    "retention.ms".to_owned(),
-                                    "1".to_owned(),
-                                )]),
-                                problems: if bit & 8 > 0 {
-                                    vec!["name: empty".to_owned()]
-                                } else {
-                                    Vec::new()
-                                },
-                            },
-                            cluster: cluster.clone(),
-                            mark: mark.clone(),
-                            adopt: bit & 16 > 0,
-                            adoptable: bit & 128 == 0,
-                            older: (bit & 32 > 0).then(|| "ns/older".to_owned()),
-                            heir: heir.clone(),
-                            unread: (bit & 64 > 0).then(|| "namespace lost".to_owned()),
-                            reported: seen.clone(),
-                            acls: if bit & 4 > 0 {
-                                topic::Acls::Missing
-                            } else {
-                                topic::Acls::None
-                            },
-                        };
-                        let erased = topic::decide(&o, now());
-                        assert_eq!(erased, topic::decide(&o, now()));
-                        for recorded in phases() {
-                            o.recorded = recorded;
-                            let decision = topic::decide(&o, now());
-                            if let Err(what) = topic_holds(&o, &decision) {
-                                panic!("{what}\n{o:#?}\n{decision:#?}");
-                            }
-                            assert_eq!(decision.steps, erased.steps, "{o:#?}");
-                            visited += 1;
+                    for bits in 0..=u8::MAX {
+                        let bit = |nth: u8| bits & (1 << nth) > 0;
+                        let mut o = a_topic(|o| o.requested.config.clone_from(&config));
+                        o.deletion = (*deletion).map(|(delete_topic, ago)| topic::Deletion {
+                            requested_at: now() - Duration::seconds(ago),
+                            delete_topic,
+                        });
+                        o.cluster = cluster.clone();
+                        o.reported = seen.clone();
+                        o.mark.clone_from(&mark);
+                        o.heir.clone_from(heir);
+                        o.finalizer = bit(0);
+                        o.requested.replication += u32::from(bit(1));
+                        if bit(2) {
+                            o.acls = topic::Acls::Missing;
                         }
+                        o.requested.problems.extend(bit(3).then(text));
+                        o.adopt = bit(4);
+                        o.older = bit(5).then(text);
+                        o.unread = bit(6).then(text);
+                        o.adoptable = bit(7);
+                        visited +=
+                            decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
                     }
                 }
             }

@@ -7,13 +7,14 @@ use rivven_fsm::access::{self, Confirmation, Delivery, Proxy};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::user::{Observation, Rotation, Step, decide};
-use rivven_fsm::{Cause, Kind, Phase, Reason};
+use rivven_fsm::{Cause, Decision, Kind, Phase, Reason};
 
-use super::{OBJECTS, clusters, presence};
+use super::{clusters, decide_from, presences};
+use crate::common::invariants::hold;
 use crate::common::{now, phases, sound};
 
 /// Returns each observation with each of the values.
-fn vary<T: Copy>(
+fn vary<T: Clone>(
     all: Vec<Observation>,
     values: &[T],
     set: fn(&mut Observation, T),
@@ -22,7 +23,11 @@ fn vary<T: Copy>(
         set(&mut o, value);
         o
     };
-    let each = |o: Observation| values.iter().map(move |value| with(o.clone(), *value));
+    let each = |o: Observation| {
+        values
+            .iter()
+            .map(move |value| with(o.clone(), value.clone()))
+    };
     all.into_iter().flat_map(each).collect()
 }
 
@@ -42,7 +47,7 @@ fn observations() -> Vec<Observation> {
     for flag in flags {
         all = vary(all, &[false, true], flag);
     }
-    all = vary(all, &OBJECTS, |o, class| o.secret = presence(class));
+    all = vary(all, &presences(), |o, it| o.secret = it);
     all = vary(
         all,
         &[Rotation::None, Rotation::Requested, Rotation::Staged],
@@ -82,29 +87,18 @@ fn is_safe(step: Step, o: &Observation) -> bool {
     }
 }
 
+fn holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
+    hold!(d.steps.iter().all(|it| is_safe(*it, o)), "an unsafe step");
+    let is_done = o.confirmation == Confirmation::Confirmed && o.rotation == Rotation::None;
+    hold!(d.phase != Phase::Ready || is_done, "Ready too early");
+    sound(Kind::User, o.recorded, o.deletion, d)
+}
+
 #[test]
 fn every_user_state_has_a_valid_decision_that_does_not_run_ahead_of_the_proxy() {
     let mut visited = 0;
     for mut o in observations() {
-        let steps = decide(&o, now()).steps;
-        assert!(
-            steps.iter().all(|step| is_safe(*step, &o)),
-            "{steps:?} {o:#?}"
-        );
-        for recorded in phases() {
-            o.recorded = recorded;
-            let decision = decide(&o, now());
-            sound(Kind::User, recorded, o.deletion, &decision)
-                .unwrap_or_else(|what| panic!("{what}\n{o:#?}\n{decision:#?}"));
-            assert_eq!(decision.steps, steps, "{o:#?}");
-            if decision.phase == Phase::Ready {
-                assert_eq!(
-                    (o.confirmation, o.rotation),
-                    (Confirmation::Confirmed, Rotation::None)
-                );
-            }
-            visited += 1;
-        }
+        visited += decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
     }
     println!("user: states visited: {visited}");
     assert!(visited >= 300_000, "{visited} is too few");

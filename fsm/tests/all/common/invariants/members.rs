@@ -3,7 +3,7 @@
 use chrono::{DateTime, Duration, Utc};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{
-    Answer, Broker, Membership, Move, Observation, Partitions, Pod, ReclaimPolicy, Step,
+    Answer, Broker, Claim, Membership, Move, Observation, Partitions, Pod, ReclaimPolicy, Step,
 };
 
 use super::hold;
@@ -39,6 +39,43 @@ pub fn knows_of(broker: &Broker) -> Option<&Membership> {
     }
 }
 
+/// The claim with this name, and its broker.
+pub fn named_claim<'a>(o: &'a Observation, name: &str) -> Result<(&'a Broker, &'a Claim), String> {
+    let mut all = o
+        .brokers
+        .iter()
+        .filter_map(|b| Some((b, b.claim.as_ref()?)));
+    all.find(|(_, claim)| claim.name == name)
+        .ok_or_else(|| format!("{name} is not there"))
+}
+
+/// The partitions, of which a broker without replication has none. No step may rely on unknown ones.
+pub fn partitions(o: &Observation) -> Result<&[Partition], String> {
+    match &o.partitions {
+        Partitions::Known(all) => Ok(all),
+        Partitions::Unreplicated => Ok(&[]),
+        _ => Err("the partitions are unknown".to_owned()),
+    }
+}
+
+pub fn named_partition<'a>(
+    o: &'a Observation,
+    topic: &str,
+    id: u32,
+) -> Result<&'a Partition, String> {
+    let mut all = partitions(o)?.iter();
+    all.find(|p| &*p.topic == topic && p.id == id)
+        .ok_or_else(|| format!("{topic}/{id} is not there"))
+}
+
+pub fn leads(broker: &Broker) -> bool {
+    matches!(broker.answer, Answer::Reported { leader: true, .. })
+}
+
+pub fn is_healthy(broker: &Broker) -> bool {
+    matches!(broker.answer, Answer::Reported { healthy: true, .. })
+}
+
 pub fn holds_none(o: &Observation, ordinal: u32) -> bool {
     match &o.partitions {
         Partitions::Known(all) => all.iter().all(|p| !p.replicas.contains(&ordinal)),
@@ -55,34 +92,22 @@ pub fn lowers(o: &Observation, step: &Step) -> bool {
 pub fn change_holds(o: &Observation, but: u32) -> Result<(), String> {
     let (voters, _) = leaders_membership(o)?;
     for voter in voters.iter().filter(|voter| **voter != but) {
-        let is_well = o.broker(*voter).is_some_and(|b| {
-            b.pod.as_ref().is_some_and(Pod::is_up)
-                && matches!(b.answer, Answer::Reported { healthy: true, .. })
-        });
+        let is_well = o
+            .broker(*voter)
+            .is_some_and(|b| b.pod.as_ref().is_some_and(Pod::is_up) && is_healthy(b));
         let leaves = *voter >= o.replicas && voters.iter().all(|other| other <= voter);
         hold!(
             is_well || leaves,
             "the members change while broker {voter} is not well"
         );
     }
-    if let Partitions::Known(all) = &o.partitions {
-        let behind = |p: &Partition| {
-            p.replicas
-                .iter()
-                .any(|r| *r < o.replicas && !p.in_sync.contains(r))
-        };
+    for p in partitions(o)? {
+        let mut staying = p.replicas.iter().filter(|r| **r < o.replicas);
         hold!(
-            !all.iter().any(behind),
+            staying.all(|r| p.in_sync.contains(r)),
             "the members change while a replica is behind"
         );
     }
-    hold!(
-        !matches!(
-            o.partitions,
-            Partitions::Unknown { .. } | Partitions::AccessDenied { .. }
-        ),
-        "the members change with partitions unknown"
-    );
     hold!(
         o.moves.is_empty(),
         "the members change while replicas are on the move"
@@ -125,16 +150,9 @@ pub fn voters_hold(o: &Observation, wanted: &[u32], at: DateTime<Utc>) -> Result
             voters.iter().all(|other| other <= ordinal),
             "broker {ordinal} leaves before one above it"
         );
-        let leads = matches!(
-            o.broker(*ordinal).map(|b| &b.answer),
-            Some(Answer::Reported { leader: true, .. })
-        );
+        let leads = o.broker(*ordinal).is_some_and(leads);
         hold!(!leads, "broker {ordinal} is taken out while it leads");
-        if let Some(claim) = o
-            .broker(*ordinal)
-            .and_then(|b| b.claim.as_ref())
-            .filter(|c| !c.deleting)
-        {
+        if let Some(claim) = o.claim(*ordinal).filter(|c| !c.deleting) {
             let seen = claim
                 .empty_since
                 .is_some_and(|since| at - since >= Duration::seconds(3));
@@ -191,7 +209,7 @@ pub fn scale_holds(o: &Observation, uid: &str, replicas: u32) -> Result<(), Stri
         );
     }
     for comes in set.replicas..replicas {
-        let claim = o.broker(comes).and_then(|b| b.claim.as_ref());
+        let claim = o.claim(comes);
         let is_listed = |m: &Membership| match m {
             Membership::Of {
                 voters, learners, ..
@@ -218,13 +236,7 @@ pub fn discard_holds(o: &Observation, claim: &str) -> Result<(), String> {
         o.scale_in == ReclaimPolicy::Delete,
         "{claim} deleted although it is to stay"
     );
-    let found = o
-        .brokers
-        .iter()
-        .find(|b| b.claim.as_ref().is_some_and(|c| c.name == *claim));
-    let Some((broker, claim)) = found.and_then(|b| Some((b, b.claim.as_ref()?))) else {
-        return Err(format!("{claim} is not there"));
-    };
+    let (broker, claim) = named_claim(o, claim)?;
     let (voters, learners) = leaders_membership(o)?;
     let ordinal = broker.ordinal;
     hold!(
@@ -267,14 +279,9 @@ pub fn moves_hold(o: &Observation, moves: &[Move]) -> Result<(), String> {
             "a replica is to move to broker {}",
             m.to
         );
-        let Partitions::Known(all) = &o.partitions else {
-            return Err("moves with partitions unknown".to_owned());
-        };
-        let found = all
-            .iter()
-            .find(|p| p.topic == m.topic && p.id == m.partition);
-        let fits = |p: &Partition| p.replicas.contains(&m.from) && !p.replicas.contains(&m.to);
-        hold!(found.is_some_and(fits), "{m:?} is no move");
+        let p = named_partition(o, &m.topic, m.partition)?;
+        let fits = p.replicas.contains(&m.from) && !p.replicas.contains(&m.to);
+        hold!(fits, "{m:?} is no move");
     }
     Ok(())
 }
@@ -287,12 +294,7 @@ pub fn reassign_holds(
     replicas: &[u32],
 ) -> Result<(), String> {
     let (voters, _) = leaders_membership(o)?;
-    let Partitions::Known(all) = &o.partitions else {
-        return Err("moved with partitions unknown".to_owned());
-    };
-    let Some(p) = all.iter().find(|p| &*p.topic == topic && p.id == id) else {
-        return Err(format!("{topic}/{id} is not there"));
-    };
+    let p = named_partition(o, topic, id)?;
     hold!(
         o.moves
             .iter()

@@ -10,7 +10,7 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::{Blocked, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 
-use self::members::{knows_of, lowers};
+use self::members::{knows_of, leads, lowers, partitions};
 use super::{members, now, well};
 
 macro_rules! hold {
@@ -20,7 +20,7 @@ macro_rules! hold {
         }
     };
 }
-use hold;
+pub(crate) use hold;
 
 /// Checks the invariants that all resource kinds share.
 pub fn sound<S: PartialEq + std::fmt::Debug>(
@@ -264,7 +264,6 @@ fn ready_holds(o: &Observation) -> Result<(), String> {
         "Ready with objects not as wanted"
     );
     if o.capabilities.clustering {
-        let leads = |b: &Broker| matches!(b.answer, Answer::Reported { leader: true, .. });
         hold!(in_range().any(leads), "Ready without a leader");
         hold!(
             in_range().all(|b| knows_of(b) == Some(&members(o.replicas))),
@@ -284,17 +283,9 @@ fn ready_holds(o: &Observation) -> Result<(), String> {
         );
         hold!(o.moves.is_empty(), "Ready while replicas are on the move");
     }
-    hold!(
-        !matches!(
-            o.partitions,
-            Partitions::Unknown { .. } | Partitions::AccessDenied { .. }
-        ),
-        "Ready with partitions unknown"
-    );
-    if let Partitions::Known(all) = &o.partitions {
+    for p in partitions(o)? {
         hold!(
-            all.iter()
-                .all(|p| p.leader.is_some() && p.replicas.iter().all(|r| p.in_sync.contains(r))),
+            p.leader.is_some() && p.replicas.iter().all(|r| p.in_sync.contains(r)),
             "Ready with a partition out of sync"
         );
     }

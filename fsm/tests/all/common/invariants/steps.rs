@@ -11,8 +11,8 @@ use rivven_fsm::cluster::{
 
 use super::hold;
 use super::members::{
-    change_holds, discard_holds, holds_none, knows_of, leaders_membership, moves_hold,
-    reassign_holds, scale_holds, voters_hold,
+    change_holds, discard_holds, holds_none, is_healthy, knows_of, leaders_membership, leads,
+    moves_hold, named_claim, named_partition, partitions, reassign_holds, scale_holds, voters_hold,
 };
 
 #[allow(
@@ -22,15 +22,12 @@ use super::members::{
 pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(), String> {
     let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.replicas);
     let no_pods = o.brokers.iter().all(|b| b.pod.is_none());
+    let reclaim = o.deletion.map(|it| it.reclaim);
     let untouchable = o
         .objects
         .iter()
         .any(|(_, p)| matches!(p, Presence::Foreign { .. } | Presence::Unknown { .. }));
-    let stale = !o.adopt_volumes
-        && o.stateful_set.is_none()
-        && o.brokers
-            .iter()
-            .any(|b| b.claim.as_ref().is_some_and(|c| !c.ours));
+    let stale = !o.adopt_volumes && o.stateful_set.is_none() && o.claims().any(|c| !c.ours);
     match step {
         Step::AddFinalizer => hold!(
             o.deletion.is_none() && !o.finalizer,
@@ -90,19 +87,10 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "marked while a broker was not looked at"
             );
             let has_a_vote = |b: &Broker| matches!(knows_of(b), Some(Membership::Of { voters, .. }) if voters.contains(&b.ordinal));
-            let leads = |b: &&Broker| {
-                matches!(
-                    b.answer,
-                    Answer::Reported {
-                        healthy: true,
-                        leader: true,
-                        ..
-                    }
-                ) && has_a_vote(b)
-            };
+            let is_leader = |b: &&Broker| leads(b) && is_healthy(b) && has_a_vote(b);
             let Some(Membership::Of {
                 voters, foreign, ..
-            }) = o.brokers.iter().find(leads).and_then(knows_of)
+            }) = o.brokers.iter().find(is_leader).and_then(knows_of)
             else {
                 return Err("marked without a leader that knows the members".to_owned());
             };
@@ -123,7 +111,6 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 o.broker(*to).is_some_and(Broker::serves),
                 "the controller goes to broker {to}, which does not serve"
             );
-            let leads = |b: &Broker| matches!(b.answer, Answer::Reported { leader: true, .. });
             hold!(
                 o.brokers.iter().any(|b| leads(b) && b.ordinal != *to),
                 "nobody hands the controller over"
@@ -132,19 +119,14 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         }
         Step::ExpandVolume { claim, bytes, .. } => expand_holds(o, claim, *bytes)?,
         Step::TryExpansion { claim, .. } => {
-            let ours = in_range()
-                .filter_map(|b| b.claim.as_ref())
-                .any(|c| c.name == *claim && c.ours);
+            let (broker, it) = named_claim(o, claim)?;
+            let ours = it.ours && broker.ordinal < o.replicas;
             hold!(ours, "{claim} is not ours to ask for");
         }
         Step::RecordGrowth { claim, bytes, .. } => {
-            let it = o
-                .brokers
-                .iter()
-                .filter_map(|b| b.claim.as_ref())
-                .find(|c| c.name == *claim);
+            let (_, it) = named_claim(o, claim)?;
             hold!(
-                it.is_some_and(|c| c.ours && c.grows_to != *bytes),
+                it.ours && it.grows_to != *bytes,
                 "{claim} is not ours, or noted as it is"
             );
             let size = bytes.unwrap_or(o.storage_bytes);
@@ -160,6 +142,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         }
         Step::OrphanStatefulSet { .. } => {
             hold!(o.deletion.is_none(), "orphaned while it is deleted");
+            // A deleted claim cannot grow. While its broker runs, `records_stay` forbids this step.
             let grown = |c: &Claim| !c.ours || c.deleting || c.requested >= o.storage_bytes;
             hold!(
                 in_range().filter_map(|b| b.claim.as_ref()).all(grown),
@@ -224,7 +207,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 !voters.contains(ordinal) && !learners.contains(ordinal),
                 "broker {ordinal} is a member"
             );
-            let claim = o.broker(*ordinal).and_then(|b| b.claim.as_ref());
+            let claim = o.claim(*ordinal);
             hold!(
                 claim.is_none_or(|c| c.empty_since.is_none()),
                 "broker {ordinal} joins with a note that it left"
@@ -239,15 +222,8 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             replicas,
         } => reassign_holds(o, topic, *partition, replicas)?,
         Step::RecordEmpty { claim, since, .. } => {
-            let found = o
-                .brokers
-                .iter()
-                .find(|b| b.claim.as_ref().is_some_and(|c| c.name == *claim));
-            let Some(found) = found else {
-                return Err(format!("{claim} is not there"));
-            };
-            let empty = found.claim.as_ref().and_then(|c| c.empty_since);
-            hold!(empty != *since, "{claim} is noted as it is");
+            let (found, it) = named_claim(o, claim)?;
+            hold!(it.empty_since != *since, "{claim} is noted as it is");
             hold!(
                 since.is_none() || found.ordinal >= o.replicas,
                 "{claim} is wanted and noted as empty"
@@ -258,20 +234,13 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             );
         }
         Step::KeepVolume { claim, .. } => {
-            let kept = o
-                .deletion
-                .is_some_and(|x| x.reclaim == ReclaimPolicy::Retain);
-            let ours = o
-                .brokers
-                .iter()
-                .filter_map(|b| b.claim.as_ref())
-                .any(|c| c.name == *claim && c.ours);
+            let kept = reclaim == Some(ReclaimPolicy::Retain);
+            let ours = named_claim(o, claim)?.1.ours;
             hold!(kept && ours, "{claim} is not ours to keep");
         }
         Step::DeleteVolume { claim, .. } => {
             hold!(
-                o.deletion
-                    .is_some_and(|x| x.reclaim == ReclaimPolicy::Delete),
+                reclaim == Some(ReclaimPolicy::Delete),
                 "volume deleted unasked"
             );
             hold!(
@@ -279,10 +248,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "volume deleted under a broker"
             );
             hold!(
-                o.brokers
-                    .iter()
-                    .filter_map(|b| b.claim.as_ref())
-                    .any(|c| c.name == *claim && c.ours),
+                named_claim(o, claim)?.1.ours,
                 "{claim} is not proven to be ours"
             );
         }
@@ -295,14 +261,8 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 o.stateful_set.is_none() && no_pods,
                 "finalizer removed while brokers run"
             );
-            let left = o
-                .brokers
-                .iter()
-                .filter_map(|b| b.claim.as_ref())
-                .any(|c| c.ours);
-            let delete = o
-                .deletion
-                .is_some_and(|x| x.reclaim == ReclaimPolicy::Delete);
+            let left = o.claims().any(|c| c.ours);
+            let delete = reclaim == Some(ReclaimPolicy::Delete);
             hold!(
                 !(left && delete),
                 "finalizer removed before the volumes are gone"
@@ -314,18 +274,8 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
 
 /// A restart takes no partition below its minimum, unless the partition has no replica to spare. All
 /// other replicas must have caught up.
-fn partitions_hold(partitions: &Partitions, ordinal: u32) -> Result<(), String> {
-    hold!(
-        !matches!(
-            partitions,
-            Partitions::Unknown { .. } | Partitions::AccessDenied { .. }
-        ),
-        "restart of {ordinal} with partitions unknown"
-    );
-    let Partitions::Known(all) = partitions else {
-        return Ok(());
-    };
-    for p in all.iter() {
+fn partitions_hold(o: &Observation, ordinal: u32) -> Result<(), String> {
+    for p in partitions(o)? {
         let left = p.in_sync.iter().filter(|r| **r != ordinal).count();
         let concerned = p.replicas.contains(&ordinal) && p.replicas.len() > p.min_in_sync as usize;
         hold!(
@@ -348,21 +298,14 @@ fn partitions_hold(partitions: &Partitions, ordinal: u32) -> Result<(), String> 
 /// Only our own claims are resized, never below their capacity, and never under a running broker that
 /// could lose records.
 fn expand_holds(o: &Observation, claim: &str, bytes: u64) -> Result<(), String> {
-    let it = o
-        .brokers
-        .iter()
-        .filter_map(|b| b.claim.as_ref())
-        .find(|c| c.name == claim);
+    let (_, it) = named_claim(o, claim)?;
+    hold!(it.ours && !it.deleting, "{claim} is not ours to grow");
     hold!(
-        it.is_some_and(|c| c.ours && !c.deleting),
-        "{claim} is not ours to grow"
-    );
-    hold!(
-        it.is_some_and(|c| bytes >= c.capacity.unwrap_or(0)),
+        bytes >= it.capacity.unwrap_or(0),
         "{claim} would shrink to {bytes}"
     );
     let stopped = o.brokers.iter().all(|b| b.pod.is_none());
-    let grows = it.is_some_and(|c| bytes > c.requested);
+    let grows = bytes > it.requested;
     hold!(
         !grows || o.capabilities.online_growth_when_full || stopped,
         "grown under a broker that may lose records"
@@ -372,18 +315,14 @@ fn expand_holds(o: &Observation, claim: &str, bytes: u64) -> Result<(), String> 
 
 /// Leadership moves only to healthy, in-sync brokers.
 fn leaders_hold(o: &Observation, leaders: &[Leadership]) -> Result<(), String> {
-    let Partitions::Known(all) = &o.partitions else {
-        return Err("leaders of unknown partitions".to_owned());
-    };
     for l in leaders {
         hold!(
             o.broker(l.to).is_some_and(Broker::serves),
             "broker {} is to lead and does not serve",
             l.to
         );
-        let able =
-            |p: &Partition| p.topic == l.topic && p.id == l.partition && p.in_sync.contains(&l.to);
-        hold!(all.iter().any(able), "{l:?} is not in sync");
+        let p = named_partition(o, &l.topic, l.partition)?;
+        hold!(p.in_sync.contains(&l.to), "{l:?} is not in sync");
     }
     Ok(())
 }
@@ -446,6 +385,7 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
         .refusals()
         .iter()
         .any(|refusal| refusal.reason == Reason::RolloutHalted);
+    // Nothing else can serve, so the only broker returns to the proven spec if it is down.
     let rolls_back = o.replicas == 1 && !pod.is_up();
     hold!(
         !halted || pod.restart_asked || rolls_back,
@@ -458,7 +398,7 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
     };
     if up(it) {
         hold!(
-            matches!(it.answer, Answer::Reported { healthy: true, .. }),
+            is_healthy(it),
             "restart of a broker that is not known to be well"
         );
         let others = || {
@@ -471,15 +411,13 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
             "restart of {ordinal} while another was not looked at"
         );
         hold!(
-            others().all(|b| up(b) && matches!(b.answer, Answer::Reported { healthy: true, .. })),
+            others().all(|b| up(b) && is_healthy(b)),
             "restart of {ordinal} while another is not well"
         );
-        partitions_hold(&o.partitions, ordinal)?;
-        if matches!(it.answer, Answer::Reported { leader: true, .. }) {
-            let behind = others().any(|b| {
-                b.pod.as_ref().is_some_and(|p| p.revision != *wanted)
-                    && !matches!(b.answer, Answer::Reported { leader: true, .. })
-            });
+        partitions_hold(o, ordinal)?;
+        if leads(it) {
+            let behind = others()
+                .any(|b| b.pod.as_ref().is_some_and(|p| p.revision != *wanted) && !leads(b));
             hold!(!behind, "the leader restarts before broker behind it");
         }
     }

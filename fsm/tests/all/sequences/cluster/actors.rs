@@ -8,18 +8,11 @@ use rivven_fsm::cluster::{
 };
 
 use super::state::{BROKERS, Cluster, Fault, Process, Volume};
+use crate::common::values::{text, waiting};
 use crate::common::{claim, pod};
-use crate::sequences::shared::text;
 use crate::sequences::world::Event;
 
 pub const LAUNCHER: &str = "/launcher";
-
-pub fn waiting(reason: &str) -> Container {
-    Container::Waiting {
-        reason: reason.to_owned(),
-        message: text(),
-    }
-}
 
 // Probes come first, so that readiness lags by a round, as it does on Kubernetes.
 pub const ACTORS: &[Event<Cluster>] = events! { |w, n|

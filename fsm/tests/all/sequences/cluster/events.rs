@@ -15,8 +15,8 @@ use rivven_fsm::{Cause, Reason};
 use super::spec::Spec;
 use super::state::{BROKERS, Cluster, Fault, GIB, Volume};
 use crate::common::situations::nightly;
+use crate::common::values::{foreign, secret, text, unreadable};
 use crate::common::{claim, standalone};
-use crate::sequences::shared::{foreign, missing_secret, text, unreadable};
 use crate::sequences::world::Event;
 
 pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
@@ -63,7 +63,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the spec becomes invalid" => w.requested().problems = vec![text()],
     "the spec asks for something unsupported" => w.requested().unsupported = vec![text()],
     "the spec asks for something forbidden" => w.spec.candidate.not_allowed = vec![text()],
-    "the spec names a missing Secret" => w.spec.candidate.prerequisites = missing_secret(),
+    "the spec names a missing Secret" => w.spec.candidate.prerequisites = secret(Some(false)),
     "the spec names an invalid certificate" => w.spec.candidate.certificate_problem = Some(text()),
     "the spec names a certificate of another CA" => w.spec.candidate.certificate_divides = Some(text()),
     "tls is toggled" => w.requested().tls ^= true,

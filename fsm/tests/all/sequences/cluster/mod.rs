@@ -20,18 +20,18 @@ use rivven_fsm::cluster::plan::{formation, objects, scaling};
 use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
     Admission, Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan,
-    PodResize, Presence, RequestedSpec, Step, effects,
+    PodResize, Presence, Step, effects,
 };
 use rivven_fsm::{Decision, Kind, Reason, Subject};
 
 use self::spec::{History, Obstacles, PodSpec, Spec};
 pub use self::state::Cluster;
-use self::state::{BROKERS, GIB, Members, Volume};
+use self::state::{BROKERS, Members, Volume};
 use super::catalog::Property::Invariants;
 use super::run::Checks;
-use super::shared::{foreign, unreadable};
 use super::world::{Event, SETTLE, Script, World};
-use crate::common::{cluster, cluster_holds_at, clustered, next, partition};
+use crate::common::values::{foreign, unreadable};
+use crate::common::{cluster, cluster_holds_at, clustered, next, partition, requested};
 
 pub const RELEASED: (&str, u32) = ("one released broker is requested", 0);
 pub const SETTING: (&str, u32) = ("a setting changes", 0);
@@ -158,20 +158,9 @@ impl World for Cluster {
     ];
 
     fn new() -> Self {
-        let requested = RequestedSpec {
-            replicas: 3,
-            version: "0.5.0".to_owned(),
-            storage_bytes: GIB,
-            storage_class: String::new(),
-            tls: false,
-            auth: false,
-            token: false,
-            problems: Vec::new(),
-            unsupported: Vec::new(),
-        };
         Self {
             spec: Spec {
-                candidate: Candidate::first(requested, clustered()),
+                candidate: Candidate::first(requested(3, "0.5.0"), clustered()),
                 pod: PodSpec::default(),
                 network: Network::default(),
                 logins: None,

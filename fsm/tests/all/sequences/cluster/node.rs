@@ -4,9 +4,9 @@ use rivven_fsm::cluster::rebuild::{Stage, is_placeholder};
 use rivven_fsm::cluster::{FailedNode, Step, Unschedulable};
 
 use super::state::Cluster;
+use crate::common::values::text;
 use crate::sequences::catalog::Property::{NoEarlyRebuild, OneWriter};
 use crate::sequences::run::Checks;
-use crate::sequences::shared::text;
 
 impl Cluster {
     pub fn fail_node(&mut self, is_dead: bool) {

@@ -13,12 +13,12 @@ use rivven_fsm::cluster::{
     Presence, Restore, Restored, admission, storage,
 };
 
-use super::actors::{LAUNCHER, waiting};
+use super::actors::LAUNCHER;
 use super::spec::{BrokerPods, Spec};
 use super::state::{BROKERS, Cluster, Fault, Volume};
 use crate::common::pod;
+use crate::common::values::{text, waiting};
 use crate::sequences::run::Checks;
-use crate::sequences::shared::text;
 
 impl Cluster {
     pub fn observe(&mut self, checks: &mut Checks) -> Observation {

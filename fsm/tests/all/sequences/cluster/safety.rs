@@ -6,6 +6,7 @@ use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
 use rivven_fsm::{Decision, Phase};
 
 use super::state::{BROKERS, Cluster, Volume};
+use crate::common::values::{foreign, unreadable};
 use crate::sequences::catalog::Property::{
     AgreedTimes, BrokersStayConnected, EnoughReplicas, FormsOnce, HaltContainsDamage,
     HandoverFirst, HonestStatus, MajorityStays, OneBrokerAtATime, OneMembershipChange, OneStore,
@@ -13,7 +14,6 @@ use crate::sequences::catalog::Property::{
     ValidSpec, VolumesFitSpec, WithinPolicy,
 };
 use crate::sequences::run::Checks;
-use crate::sequences::shared::{foreign, unreadable};
 
 impl Cluster {
     pub fn check_status(&self, decision: &Decision<Step>, checks: &mut Checks) {

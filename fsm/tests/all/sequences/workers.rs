@@ -1,21 +1,19 @@
-//! A small simulation of the Deployments, pods and workers of one RivvenConnect.
+//! The Deployments, Jobs and pods of one RivvenConnect, and what the operator observes of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::cluster::{Container, Pod, Presence};
-use rivven_fsm::connect::placement::FIRST_JOB;
+use rivven_fsm::cluster::{Pod, Presence};
 use rivven_fsm::connect::{
     self, Answer, Connector, Deployment, NewTopic, Object, Observation, Report, RequestedConnector,
     Role, Runs, Step, Topics, WorkerPod, is_job,
 };
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Decision, Kind, Phase};
 
-use super::now;
+use crate::common::pod;
+use crate::common::values::ready_cluster;
 
 /// A Deployment or a Job. `acted` is the template that its controller has processed; until it equals
 /// `template`, pods of the old template may still be created.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default)]
 pub struct Dep {
     pub template: BTreeSet<Connector>,
     pub acted: BTreeSet<Connector>,
@@ -38,29 +36,10 @@ pub struct SimPod {
     pub terminating: bool,
 }
 
-/// The actors other than the operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Actor {
-    /// The Deployment controller syncs this worker's Deployment.
-    Controller(u32),
-    /// The worker's `ReplicaSet` creates the missing pod.
-    ReplicaSet(u32),
-    /// The worker's pods become ready, and its terminating pods disappear.
-    Kubelet(u32),
-    /// The worker's pod is evicted.
-    Drain(u32),
-    /// A user deletes the worker's Deployment or Job without waiting for its pods.
-    Delete(u32),
-    /// The worker's source completes.
-    End(u32),
-}
-
-/// A RivvenConnect and its simulated environment.
 #[derive(Clone, Debug)]
-pub struct ConnectWorld {
+pub struct Workers {
     pub o: Observation,
     pub ledger: Option<Runs>,
-    pub secret: bool,
     pub deployments: BTreeMap<u32, Dep>,
     pub pods: Vec<SimPod>,
     pub topic: bool,
@@ -71,8 +50,9 @@ pub struct ConnectWorld {
     pub editions: u32,
     /// The sources that have completed, and whose Job was not deleted.
     pub ended: BTreeSet<(Connector, u32)>,
-    pub gone: bool,
-    pub steps: usize,
+    /// A connector was in two pods at once, or a finite source did its work twice.
+    pub ran_twice: bool,
+    steps: usize,
 }
 
 pub fn connector(name: &str) -> Connector {
@@ -90,39 +70,7 @@ pub fn wanted(name: &str) -> RequestedConnector {
     }
 }
 
-pub fn ready_cluster() -> Cluster {
-    Cluster::Ready {
-        uid: "here".to_owned(),
-        replicates: false,
-        brokers: 1,
-    }
-}
-
-pub fn pod(ready: bool, terminating: bool) -> Pod {
-    Pod {
-        uid: "u".to_owned(),
-        revision: String::new(),
-        ready,
-        ready_changed: None,
-        created: now(),
-        orphan: false,
-        restart_asked: false,
-        held: None,
-        terminating,
-        gone_by: None,
-        unschedulable: None,
-        failed: None,
-        container: if ready {
-            Container::Running
-        } else {
-            Container::Unreported
-        },
-        restarts: 0,
-        last_exit: None,
-    }
-}
-
-impl ConnectWorld {
+impl Workers {
     pub fn new(replicas: u32, connectors: &[&str]) -> Self {
         let o = Observation {
             recorded: None,
@@ -136,7 +84,7 @@ impl ConnectWorld {
                 unsupported: Vec::new(),
                 not_allowed: Vec::new(),
             },
-            cluster: ready_cluster(),
+            cluster: ready_cluster(1),
             prerequisites: Vec::new(),
             topics: Topics::NotAsked,
             placement: connect::Placement::default(),
@@ -150,7 +98,6 @@ impl ConnectWorld {
         Self {
             o,
             ledger: None,
-            secret: true,
             deployments: BTreeMap::new(),
             pods: Vec::new(),
             topic: false,
@@ -158,7 +105,7 @@ impl ConnectWorld {
             ends: BTreeMap::new(),
             editions: 0,
             ended: BTreeSet::new(),
-            gone: false,
+            ran_twice: false,
             steps: 0,
         }
     }
@@ -202,13 +149,8 @@ impl ConnectWorld {
             partitions: 1,
             replication: 1,
         };
-        let missing = if self.topic {
-            Vec::new()
-        } else {
-            vec![missing]
-        };
         self.o.topics = Topics::Known {
-            missing,
+            missing: Vec::from_iter((!self.topic).then_some(missing)),
             again: Vec::new(),
         };
         let unsettled = self.deployments.values().any(|dep| !dep.observed);
@@ -271,7 +213,10 @@ impl ConnectWorld {
                 name: format!("w{index}-{nth}"),
                 runs: sim.runs.clone(),
                 current: wanted == Some(&sim.runs),
-                pod: pod(sim.ready, sim.terminating),
+                pod: Pod {
+                    terminating: sim.terminating,
+                    ..pod(index, "", sim.ready)
+                },
             })
             .collect();
         let mut worker = connect::Worker {
@@ -289,47 +234,20 @@ impl ConnectWorld {
         if let Some(up) = worker.current().filter(|_| worker.is_up()) {
             let report = |id: &Connector| {
                 let failing = self.failing.contains(id);
-                let last_error = failing.then(|| "refused".to_owned());
-                (
-                    id.clone(),
-                    Report {
-                        errors: u64::from(failing),
-                        last_error,
-                        failing,
-                    },
-                )
+                Report {
+                    errors: u64::from(failing),
+                    last_error: failing.then(|| "refused".to_owned()),
+                    failing,
+                }
             };
-            worker.answer = Answer::Reported(up.runs.iter().map(report).collect());
+            let reports = up.runs.iter().map(|id| (id.clone(), report(id)));
+            worker.answer = Answer::Reported(reports.collect());
         }
         worker
     }
 
-    /// Runs one reconcile. `lost`: the first step takes effect, but its reply is lost, which ends the
-    /// reconcile.
-    pub fn operate(&mut self, lost: bool) -> Result<Decision<Step>, String> {
-        self.look();
-        let decision = connect::decide(&self.o, now());
-        let mut recorded = decision.phase;
-        if decision.illegal_transition.is_some()
-            || !Kind::Connect.table().allows(self.o.recorded, recorded)
-        {
-            return Err(format!("{:?} to {recorded}: {decision:?}", self.o.recorded));
-        }
-        for step in &decision.steps {
-            self.steps += 1;
-            self.run(step)?;
-            if lost {
-                recorded = connect::step_failed(&decision, step, "the reply was lost").phase;
-                break;
-            }
-        }
-        self.o.recorded = Some(recorded);
-        self.gone = self.o.deletion.is_some() && !self.o.finalizer;
-        self.holds()?;
-        Ok(decision)
-    }
-
     pub fn run(&mut self, step: &Step) -> Result<(), String> {
+        self.steps += 1;
         let runs = self.o.placement.runs.clone();
         match step {
             Step::AddFinalizer => self.o.finalizer = true,
@@ -349,24 +267,15 @@ impl ConnectWorld {
                 if is_job(*index) && (self.deployments.contains_key(index) || template.len() != 1) {
                     return Err(format!("Job {index} is changed, or runs {template:?}"));
                 }
-                let (none, observed) = (BTreeSet::new(), is_job(*index));
-                let (uid, deleting, ended) = (self.steps, false, false);
                 let fresh = Dep {
-                    template: none.clone(),
-                    acted: none,
-                    observed,
-                    deleting,
-                    uid,
+                    uid: self.steps,
                     edition,
-                    ended,
+                    ..Dep::default()
                 };
                 let dep = self.deployments.entry(*index).or_insert(fresh);
-                (dep.template, dep.observed) = (template.clone(), observed);
+                (dep.template, dep.observed) = (template.clone(), is_job(*index));
             }
-            Step::DeleteObject { object, .. } => {
-                return Err(format!("{object:?} is not in this world"));
-            }
-            Step::Apply(other) => return Err(format!("{other:?} is not in this world")),
+            Step::DeleteObject { .. } | Step::Apply(_) => panic!("{step:?} is not simulated"),
             Step::DeleteWorker { index, .. } => match self.deployments.get_mut(index) {
                 Some(dep) => {
                     dep.deleting = true;
@@ -383,100 +292,78 @@ impl ConnectWorld {
         Ok(())
     }
 
-    pub fn act(&mut self, actor: Actor) -> Result<(), String> {
-        match actor {
-            Actor::End(index) => {
-                let up = self
-                    .pods
-                    .iter()
-                    .position(|pod| pod.worker == index && pod.ready && is_job(index));
-                // A Job that is being deleted does not complete. Its source restarts if it is desired
-                // again.
-                if let Some((nth, dep)) =
-                    up.zip(self.deployments.get_mut(&index).filter(|dep| !dep.deleting))
-                {
-                    let done = self
-                        .pods
-                        .remove(nth)
-                        .runs
-                        .into_iter()
-                        .map(|id| (id, dep.edition));
-                    dep.ended = true;
-                    for once in done {
-                        if !self.ended.insert(once.clone()) {
-                            return Err(format!("{once:?} did its work twice"));
-                        }
-                    }
-                }
+    /// The source of a Job completes, unless that Job is being deleted.
+    pub fn complete(&mut self, index: u32) {
+        let is_up = |pod: &SimPod| pod.worker == index && pod.ready;
+        if let Some(nth) = self.pods.iter().position(is_up)
+            && let Some(dep) = self.deployments.get_mut(&index).filter(|dep| !dep.deleting)
+        {
+            dep.ended = true;
+            for id in self.pods.remove(nth).runs {
+                self.ran_twice |= !self.ended.insert((id, dep.edition));
             }
-            Actor::Delete(index) => {
-                if let Some(dep) = self.deployments.remove(&index) {
-                    // Deleting the Job makes its source run again.
-                    self.ended.retain(|(id, _)| !dep.template.contains(id));
-                }
-            }
-            Actor::Controller(index) => {
-                let Some(dep) = self.deployments.get_mut(&index) else {
-                    // The garbage collector deletes the pods of a deleted owner.
-                    self.stop(index, |_| true);
-                    return self.holds();
-                };
-                if dep.deleting {
-                    dep.acted.clear();
-                    self.stop(index, |_| true);
-                    if !self.pods.iter().any(|pod| pod.worker == index) {
-                        self.deployments.remove(&index);
-                    }
-                } else {
-                    dep.observed = true;
-                    let (template, owner) = (dep.template.clone(), dep.uid);
-                    self.stop(index, |pod| pod.runs != template || pod.owner != owner);
-                    // The Recreate strategy: the new ReplicaSet scales up when the old pods are gone.
-                    let is_old = |pod: &SimPod| {
-                        pod.worker == index && pod.owner == owner && pod.runs != template
-                    };
-                    let old = self.pods.iter().any(is_old);
-                    if let Some(dep) = self.deployments.get_mut(&index) {
-                        dep.acted = if old { BTreeSet::new() } else { template };
-                    }
-                }
-            }
-            Actor::ReplicaSet(index) => {
-                let works = |dep: &&Dep| !dep.acted.is_empty() && !dep.ended;
-                let Some(dep) = self.deployments.get(&index).filter(works) else {
-                    return Ok(());
-                };
-                // A ReplicaSet ignores the pods of other owners.
-                let owner = dep.uid;
-                if !self
-                    .pods
-                    .iter()
-                    .any(|pod| pod.worker == index && pod.owner == owner)
-                {
-                    let runs = dep.acted.clone();
-                    self.pods.push(SimPod {
-                        worker: index,
-                        owner,
-                        runs,
-                        ready: false,
-                        terminating: false,
-                    });
-                }
-            }
-            Actor::Kubelet(index) => {
-                self.pods
-                    .retain(|pod| pod.worker != index || !pod.terminating);
-                self.pods
-                    .iter_mut()
-                    .filter(|pod| pod.worker == index)
-                    .for_each(|pod| pod.ready = true);
-            }
-            Actor::Drain(index) => self.stop(index, |_| true),
         }
-        self.holds()
     }
 
-    fn stop(&mut self, index: u32, which: impl Fn(&SimPod) -> bool) {
+    /// A user deletes the Deployment or Job without waiting for its pods.
+    pub fn delete(&mut self, index: u32) {
+        if let Some(dep) = self.deployments.remove(&index) {
+            // Deleting the Job makes its source run again.
+            self.ended.retain(|(id, _)| !dep.template.contains(id));
+        }
+    }
+
+    pub fn controller(&mut self, index: u32) {
+        let Some(dep) = self.deployments.get_mut(&index) else {
+            // The garbage collector deletes the pods of a deleted owner.
+            return self.stop(index, |_| true);
+        };
+        dep.acted.clear();
+        let mut pods = self.pods.iter().filter(|pod| pod.worker == index);
+        if dep.deleting {
+            if pods.next().is_none() {
+                self.deployments.remove(&index);
+            }
+            return self.stop(index, |_| true);
+        }
+        dep.observed = true;
+        // The Recreate strategy: the new ReplicaSet scales up when the old pods are gone.
+        if pods.all(|pod| pod.owner != dep.uid || pod.runs == dep.template) {
+            dep.acted.clone_from(&dep.template);
+        }
+        let dep = dep.clone();
+        self.stop(index, |pod| {
+            pod.runs != dep.template || pod.owner != dep.uid
+        });
+    }
+
+    pub fn create_pod(&mut self, index: u32) {
+        let works = |dep: &&Dep| !dep.acted.is_empty() && !dep.ended;
+        // A ReplicaSet ignores the pods of other owners.
+        if let Some(dep) = self.deployments.get(&index).filter(works)
+            && self.pods.iter().all(|pod| pod.owner != dep.uid)
+        {
+            // Pods that start or terminate count too.
+            self.ran_twice |= self.pods.iter().any(|it| !it.runs.is_disjoint(&dep.acted));
+            self.pods.push(SimPod {
+                worker: index,
+                owner: dep.uid,
+                runs: dep.acted.clone(),
+                ready: false,
+                terminating: false,
+            });
+        }
+    }
+
+    pub fn kubelet(&mut self, index: u32) {
+        self.pods
+            .retain(|pod| pod.worker != index || !pod.terminating);
+        for pod in &mut self.pods {
+            pod.ready |= pod.worker == index;
+        }
+    }
+
+    pub fn stop(&mut self, index: u32, which: impl Fn(&SimPod) -> bool) {
         for pod in self
             .pods
             .iter_mut()
@@ -485,44 +372,4 @@ impl ConnectWorld {
             (pod.terminating, pod.ready) = (true, false);
         }
     }
-
-    /// Checks that no connector is in two pods, including starting and terminating ones.
-    pub fn holds(&self) -> Result<(), String> {
-        let mut seen = BTreeSet::new();
-        for pod in &self.pods {
-            for id in &pod.runs {
-                if !seen.insert(id) {
-                    return Err(format!("{id} is active twice: {self:#?}"));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs the operator and all other actors in turn until nothing changes.
-    pub fn settle(&mut self) -> Result<usize, String> {
-        for round in 0..40 {
-            let decision = self.operate(false)?;
-            let rests = decision.steps.is_empty()
-                && matches!(decision.phase, Phase::Ready | Phase::Degraded);
-            if self.gone || (rests && decision.blocked_by.is_empty()) {
-                return Ok(round);
-            }
-            for index in (0..4).chain(FIRST_JOB..FIRST_JOB + 8) {
-                self.act(Actor::Controller(index))?;
-                self.act(Actor::ReplicaSet(index))?;
-                self.act(Actor::Kubelet(index))?;
-            }
-        }
-        Err(format!("not at rest: {self:#?}"))
-    }
-}
-
-/// A RivvenConnect whose connectors run, modified by `change`.
-pub(crate) fn a_connect(change: impl FnOnce(&mut Observation)) -> Observation {
-    let mut world = ConnectWorld::new(2, &["a", "b", "c"]);
-    assert!(world.settle().is_ok());
-    world.look();
-    change(&mut world.o);
-    world.o
 }

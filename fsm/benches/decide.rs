@@ -6,6 +6,7 @@
 )]
 
 #[path = "../tests/all/common/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "the tests use the rest")]
 mod common;
 
 use std::collections::BTreeMap;

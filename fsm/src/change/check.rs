@@ -23,6 +23,8 @@ pub(super) struct Check<'a, W: Workload> {
     pub accepted: &'a W::Revision,
     pub facts: &'a Facts<'a>,
     pub answers: &'a Answers<W::Revision>,
+    /// The pod has recovered from a halt. It runs already, but perhaps without a refused container.
+    pub was_halted: bool,
 }
 
 impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
@@ -61,7 +63,7 @@ impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
             .as_ref()
             .is_some_and(|it| workload.template(it) == after);
         let is_refused = matches!(check.dry_run, DryRun::Refused(_));
-        if before == after || has_run && !is_refused {
+        if before == after || self.was_halted || has_run && !is_refused {
             return Ok(None);
         }
         check.new_image = self.new_image(requested);
@@ -107,18 +109,18 @@ impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
         };
         let mut omitted = OPTIONAL.to_vec();
         omitted.retain(|it| is_new(*it) && self.may_omit(*it));
-        let is_admitted = |parts: &[Optional]| {
-            let answer = self.answers.dry_run(&requested.without(parts, ""));
-            answer.map(|it| *it == DryRun::Passed)
-        };
-        if !is_admitted(&omitted)? {
+        let dry_run = |parts: &[Optional]| self.answers.dry_run(&requested.without(parts, ""));
+        if *dry_run(&omitted)? != DryRun::Passed {
             return Ok(None);
         }
         for part in omitted.clone() {
             let mut fewer = omitted.clone();
             fewer.retain(|it| *it != part);
-            if is_admitted(&fewer)? {
-                omitted = fewer;
+            match dry_run(&fewer)? {
+                DryRun::Passed => omitted = fewer,
+                // The part may fit, and a running pod can wait for the next attempt.
+                DryRun::Failed(_) if !self.facts.lacks_pod => return Ok(None),
+                _ => {}
             }
         }
         Ok(Some(requested.without(&omitted, why)))

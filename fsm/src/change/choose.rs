@@ -61,13 +61,12 @@ pub fn choose<W: Workload>(
     };
     let mut admission = admit(workload, &proposal, facts, answers)?;
 
-    // A spec that a guard refuses is not checked, because its image may not be allowed. One whose halt
-    // has ended runs already.
     let was_halted = history
         .halt
         .as_ref()
         .is_some_and(|it| it.template == rollout_id);
-    let is_due = admission == Admission::Accepted && !was_halted && !facts.checks_nothing;
+    // A spec that a guard refuses is not checked, because its image may not be allowed.
+    let is_due = admission == Admission::Accepted && !facts.checks_nothing;
     let mut holds_restart = false;
     if let Some(accepted) = history
         .accepted
@@ -80,6 +79,7 @@ pub fn choose<W: Workload>(
             accepted,
             facts,
             answers,
+            was_halted,
         };
         admission = admission.after_pod_check(check.run(&mut requested)?.as_ref());
         holds_restart = admission != Admission::Accepted && requested.has_same_spec(accepted);

@@ -98,7 +98,10 @@ pub(super) fn of_requested<W: Workload>(
     // An operator upgrade must not retry a halted rollout.
     if let Some(halt) = &history.halt {
         let all = Generation::all().map(|it| newest.with_generation(it));
+        // Its pod may still recover, and must then keep the containers that it has.
+        let tried = accepted.filter(|it| workload.rollout_id(it) == halt.template);
         if let Some(halted) = all
+            .chain(tried.map(|it| with_variant_of(&newest, it)))
             .filter(|it| workload.rollout_id(it) == halt.template)
             .last()
         {
@@ -130,6 +133,13 @@ fn with_variant_of<R: Revision>(newest: &R, accepted: &R) -> R {
         variant
             .proxy_image
             .clone_from(&newest.variant().proxy_image);
+    }
+    // A trimmer that was left out returns when the spec begins to ask for it.
+    let is_asked = needs.trimmer == Need::Required && accepted.needs().trimmer != Need::Required;
+    if is_asked && variant.trimmer_image.is_none() {
+        variant
+            .trimmer_image
+            .clone_from(&newest.variant().trimmer_image);
     }
     variant.trimmer_image.take_if(|_| needs.trimmer == Need::No);
     variant.check_image.take_if(|_| !needs.check);

@@ -111,7 +111,7 @@ fn disk_usage_is_reported_in_a_status_condition() {
     // With automatic expansion, a filling volume is reported only if the expansion does not help.
     let reason = |percent, max| {
         reported(&volumes([percent; 3], |o| {
-            o.auto_expand = Some(auto(80, max))
+            o.auto_expand = Some(auto(80, max));
         }))
         .reason
     };

@@ -12,6 +12,7 @@ mod common;
 mod seed;
 
 mod connects;
+mod containers;
 mod deleted_claims;
 mod execution;
 mod filling;

@@ -1,10 +1,4 @@
 //! Observation builders and decision invariants that the tests of this crate share.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    unused_imports,
-    reason = "each test binary uses a part of it"
-)]
 
 pub mod backups;
 pub mod edit;

@@ -5,8 +5,7 @@ mod steps;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::{
-    Admission, Answer, Broker, Observation, Partitions, Pod, Presence, ReclaimPolicy, Step,
-    diagnosis,
+    Admission, Broker, Claim, Observation, Pod, Presence, ReclaimPolicy, Step, diagnosis,
 };
 use rivven_fsm::{Blocked, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 
@@ -130,7 +129,14 @@ pub fn cluster_holds_at(
     d: &Decision<Step>,
     at: DateTime<Utc>,
 ) -> Result<(), String> {
-    sound(Kind::Cluster, o.recorded, o.deletion.is_some(), d)?;
+    let quiet = (d.phase == Phase::Ready).then(|| without_retries(o, d));
+    let deleting = o.deletion.is_some();
+    sound(
+        Kind::Cluster,
+        o.recorded,
+        deleting,
+        quiet.as_ref().unwrap_or(d),
+    )?;
     let disruptive = d
         .steps
         .iter()
@@ -192,6 +198,28 @@ pub fn cluster_holds_at(
         || (o.deletion.is_some() && !o.finalizer);
     hold!(moves || rests, "a dead end: {} {}", d.phase, d.reason);
     Ok(())
+}
+
+/// A Ready cluster is silent, except that it retries a refused expansion, and polls for a Secret or a
+/// quota that its refused spec needs. No watch reports those.
+fn without_retries(o: &Observation, d: &Decision<Step>) -> Decision<Step> {
+    use Reason::{CertificateInvalid, CertificateNotTrusted, PodCheckFailed, PrerequisiteMissing};
+    let is_due = |claim: &Claim| claim.refused.as_ref().is_some_and(|it| it.retry);
+    let mut quiet = d.clone();
+    quiet.steps.retain(|step| match step {
+        Step::TryExpansion { claim, .. } | Step::ExpandVolume { claim, .. } => {
+            !o.claims().any(|it| it.name == *claim && is_due(it))
+        }
+        _ => true,
+    });
+    let polls = o.admission.refusals().iter().any(|it| {
+        matches!(
+            it.reason,
+            CertificateInvalid | CertificateNotTrusted | PodCheckFailed | PrerequisiteMissing
+        )
+    });
+    quiet.requeue.take_if(|_| polls || quiet.steps != d.steps);
+    quiet
 }
 
 /// No step stops a broker whose claim is terminating, because its records would be deleted.

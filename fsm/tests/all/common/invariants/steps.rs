@@ -2,11 +2,11 @@
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::Reason;
-use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::plan::rollout;
+use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{
-    Answer, Broker, Claim, Leadership, Membership, MissingPod, Object, Observation, Partitions,
-    Plan, Pod, Presence, ReclaimPolicy, Restore, Step,
+    Answer, Broker, Claim, Leadership, Membership, MissingPod, Object, Observation, Plan, Pod,
+    Presence, ReclaimPolicy, Restore, Step,
 };
 
 use super::hold;
@@ -22,6 +22,10 @@ use super::members::{
 pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(), String> {
     let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.replicas);
     let no_pods = o.brokers.iter().all(|b| b.pod.is_none());
+    // The placeholder of a lost volume has no records. It is removed once no broker can be running.
+    let mut pods = o.brokers.iter().filter_map(|b| b.pod.as_ref());
+    let is_lost = o.claim(0).is_some_and(is_placeholder) && pods.all(|p| p.unschedulable.is_some());
+    let may_remove = o.deletion.is_some() || is_lost;
     let reclaim = o.deletion.map(|it| it.reclaim);
     let untouchable = o
         .objects
@@ -174,7 +178,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::RestartPod { ordinal, uid } => restart_holds(o, *ordinal, uid)?,
         Step::DeletePod { ordinal, uid } => {
             hold!(
-                o.deletion.is_some() && o.stateful_set.is_none(),
+                may_remove && o.stateful_set.is_none(),
                 "a broker stopped that is kept by somebody"
             );
             let it = o.broker(*ordinal);
@@ -188,13 +192,15 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "another's pod"
             );
         }
-        Step::DeleteStatefulSet { .. } => {
-            hold!(o.deletion.is_some(), "StatefulSet deleted unasked");
+        Step::DeleteStatefulSet { .. } => hold!(may_remove, "StatefulSet deleted unasked"),
+        Step::DeleteVolume { claim, .. }
+            if o.restore == Some(Restore::Outdated) || is_lost && no_pods =>
+        {
+            hold!(
+                o.claim(0).is_some_and(|c| c.ours && c.name == *claim) && o.stateful_set.is_none(),
+                "{claim} is not the volume that is to be written"
+            )
         }
-        Step::DeleteVolume { claim, .. } if o.restore == Some(Restore::Outdated) => hold!(
-            o.claim(0).is_some_and(|c| c.ours && c.name == *claim) && o.stateful_set.is_none(),
-            "{claim} is not the volume that is to be written"
-        ),
         Step::DeleteVolume { claim, .. } if o.deletion.is_none() => discard_holds(o, claim)?,
         Step::Scale { uid, replicas } => scale_holds(o, uid, *replicas)?,
         Step::AddLearner { ordinal } => {

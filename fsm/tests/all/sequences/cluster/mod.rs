@@ -19,8 +19,8 @@ use rivven_fsm::cluster::plan::rollout::{self, NextRestart};
 use rivven_fsm::cluster::plan::{formation, objects, scaling};
 use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
-    Admission, Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan,
-    PodResize, Presence, Step, effects,
+    Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
+    Step, effects,
 };
 use rivven_fsm::{Decision, Kind, Reason, Subject};
 
@@ -40,7 +40,7 @@ pub const STORAGE: (&str, u32) = ("storage.size grows", 0);
 const MEMORY: (&str, u32) = ("the memory grows", 0);
 const STOP: (&str, u32) = ("stopped is toggled", 0);
 
-const UPGRADE: (&str, u32) = ("the operator is upgraded", 0);
+pub const UPGRADE: (&str, u32) = ("the operator is upgraded", 0);
 const LOGINS: (&str, u32) = ("logins become those of kind {n}", 2);
 
 pub const fn replicas(count: u32) -> (&'static str, u32) {
@@ -164,6 +164,7 @@ impl World for Cluster {
                 pod: PodSpec::default(),
                 network: Network::default(),
                 logins: None,
+                asks_for_trimmer: false,
                 variant: Variant::newest(),
             },
             restarts: 0,
@@ -217,20 +218,9 @@ impl World for Cluster {
         if self.operations.rebuild.failed_node.is_some() {
             checks.refusing("lost node", [decision.reason]);
         }
-        // They know no rebuild, which deletes a StatefulSet.
-        if checks.invariants && self.operations.rebuild.mode.is_none() {
-            let mut plain = next(&seen, seen.seen_at);
-            // A volume grows by itself while the cluster is Ready, and a refused spec may wait for a Secret
-            // or a quota, which no watch reports.
-            let grows =
-                |step: &Step| matches!(step, Step::TryExpansion { .. } | Step::ExpandVolume { .. });
-            if plain.phase == Ready
-                && plain.steps.iter().all(grows)
-                && (!plain.steps.is_empty() || seen.admission != Admission::Accepted)
-            {
-                (plain.steps, plain.requeue) = (Vec::new(), None);
-            }
-            let holds = cluster_holds_at(&seen, &plain, seen.seen_at);
+        if checks.invariants {
+            // They describe the decision without operations. The properties below check the whole one.
+            let holds = cluster_holds_at(&seen, &next(&seen, seen.seen_at), seen.seen_at);
             checks.require(
                 Invariants,
                 holds.inspect_err(|what| println!("{what}")).is_ok(),

@@ -151,7 +151,9 @@ impl Cluster {
                 Ok(choice) => return choice,
                 Err(Ask::DryRun(spec)) => {
                     let is_admitted = self.obstacles.admit(&pods.template(&spec));
-                    let answer = if is_admitted {
+                    let answer = if self.obstacles.failing_dry_run == Some(answers.dry_runs.len()) {
+                        DryRun::Failed(text())
+                    } else if is_admitted {
                         DryRun::Passed
                     } else {
                         DryRun::Refused(text())

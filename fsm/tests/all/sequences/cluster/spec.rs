@@ -19,6 +19,7 @@ pub struct Spec {
     pub pod: PodSpec,
     pub network: Network,
     pub logins: Option<Logins>,
+    pub asks_for_trimmer: bool,
     pub variant: Variant,
 }
 
@@ -61,6 +62,8 @@ pub struct Obstacles {
     pub deleted_secret: Option<u32>,
     pub has_no_quota_for_proxy: bool,
     pub is_launcher_broken: bool,
+    /// The dry run of each reconcile that gets no answer, counted from 0.
+    pub failing_dry_run: Option<usize>,
 }
 
 impl Obstacles {
@@ -161,6 +164,7 @@ impl Revision for Spec {
     fn has_same_spec(&self, other: &Self) -> bool {
         self.pod == other.pod
             && self.logins == other.logins
+            && self.asks_for_trimmer == other.asks_for_trimmer
             && self.network == other.network
             && self.candidate == other.candidate
     }
@@ -184,7 +188,11 @@ impl Revision for Spec {
             None if self.pod.disables_proxy => Need::No,
             None => Need::ByDefault,
         };
-        needs.trimmer = Need::ByDefault;
+        needs.trimmer = if self.asks_for_trimmer {
+            Need::Required
+        } else {
+            Need::ByDefault
+        };
         needs.check = true;
         needs.launcher = true;
         needs.has_opted_out = self.pod.disables_proxy;

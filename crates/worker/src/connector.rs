@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
@@ -52,16 +52,6 @@ pub(crate) trait Connector: Send + Sync {
     /// matters most while `run` is failing.
     async fn monitor(&self, _context: &Context) -> Result<()> {
         std::future::pending().await
-    }
-
-    /// Records that the user accepts the data loss that stopped the connector.
-    async fn allow_start_over(&self, _context: &Context) -> Result<()> {
-        bail!("only postgres-cdc and mysql-cdc start over: name such a source")
-    }
-
-    /// Records that the user has requested a new copy of a table.
-    async fn request_copy(&self, _context: &Context, _table: &str) -> Result<()> {
-        bail!("only postgres-cdc and mysql-cdc copy tables: name such a source")
     }
 
     /// The database whose tables the connector captures.

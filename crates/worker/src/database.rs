@@ -1,4 +1,4 @@
-//! What `verify` needs from the database of a CDC source. Nothing here changes the database.
+//! What `verify` and the other commands need from the database of a CDC source. Nothing here changes the database.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -24,20 +24,8 @@ pub(crate) struct Table {
     pub(crate) row_filter: Option<String>,
 }
 
-/// The transactions that were visible to a read, identified by the `transaction_id` of their records.
-pub(crate) struct Snapshot {
-    /// Transactions with this ID or a later one had not finished.
-    pub(crate) next: u32,
-    pub(crate) running: Vec<u32>,
-}
-
-impl Snapshot {
-    /// IDs wrap around, so this is right only for a recent transaction.
-    pub(crate) fn sees(&self, transaction: u32) -> bool {
-        transaction.wrapping_sub(self.next).cast_signed() < 0
-            && !self.running.contains(&transaction)
-    }
-}
+/// Tests whether a read saw the transaction with this `transaction_id`. IDs wrap around, so it must be recent.
+pub(crate) type Snapshot = Box<dyn Fn(u32) -> bool + Send + Sync>;
 
 /// Tests whether the `log_position` in the source's status has reached a target position.
 pub(crate) type Goal = Box<dyn Fn(&str) -> bool + Send>;
@@ -64,6 +52,14 @@ pub(crate) trait Database: Sync {
     /// without a usable key is read as by [`Self::scan`].
     async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>>;
 
+    /// Fails if the source is known not to capture a table whose copy the user requests.
+    async fn check_request(&self, _table: &str) -> Result<()> {
+        Ok(())
+    }
+
     /// Tells the running source the result of a comparison.
     fn compared(&self, table: &str, is_equal: bool, began: Instant);
+
+    /// What the topic of the source's checkpoints is named for.
+    fn identity(&self) -> &str;
 }

@@ -1,14 +1,15 @@
 //! Runs the sources and sinks of a configuration file. `docs/reference/worker.md` is the manual.
 
 mod broker;
+mod change_record;
 mod column_type;
 mod config;
 mod connector;
 mod database;
 mod error;
 mod http;
+mod lock;
 mod metrics;
-mod net;
 mod pack;
 mod redact;
 mod retry;
@@ -37,6 +38,7 @@ use tracing_subscriber::prelude::*;
 use crate::config::Config;
 use crate::connector::{Connector, Context};
 use crate::redact::Redactor;
+use crate::source::checkpoint;
 use crate::status::{Role, Status};
 use crate::verify::Schedule;
 
@@ -161,10 +163,21 @@ async fn execute(arguments: Arguments) -> Result<i32> {
         }
     }
     match &arguments.command {
-        Some(Command::StartOver { source }) => start_over(connectors, source).await?,
+        Some(Command::StartOver { source }) => {
+            let (context, connector) = find_source(connectors, source)?;
+            let refusal = "only postgres-cdc and mysql-cdc start over: name such a source";
+            let database = connector.database().context(refusal)?;
+            checkpoint::allow_start_over(&context, database.identity()).await?;
+            println!(
+                "If {source} has stopped at missing changes, it starts over at its next retry."
+            );
+        }
         Some(Command::Copy { source, table }) => {
             let (context, connector) = find_source(connectors, source)?;
-            connector.request_copy(&context, table).await?;
+            let refusal = "only postgres-cdc and mysql-cdc copy tables: name such a source";
+            let database = connector.database().context(refusal)?;
+            database.check_request(table).await?;
+            checkpoint::request_copy(&context, database.identity(), table).await?;
             println!(
                 "{source} will copy {table} again. Its status shows the progress, or an error."
             );
@@ -226,13 +239,6 @@ fn find_source(connectors: Vec<Configured>, name: &str) -> Result<(Context, Arc<
         .find(|(context, _)| context.status.role == Role::Source && context.status.name == name)
         .with_context(|| format!("this worker has no source {name}: check the name and the pod"))?;
     Ok((context, created?.connector))
-}
-
-async fn start_over(connectors: Vec<Configured>, name: &str) -> Result<()> {
-    let (context, connector) = find_source(connectors, name)?;
-    connector.allow_start_over(&context).await?;
-    println!("If {name} has stopped at missing changes, it starts over at its next retry.");
-    Ok(())
 }
 
 async fn run(config: &Config, connectors: Vec<Configured>, stop: &CancellationToken) -> Result<()> {

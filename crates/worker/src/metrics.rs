@@ -10,12 +10,20 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
-use crate::status::{Role, State, Status, Verdict};
+use crate::status::{Report, Role, State, Status, Verdict};
 
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-type Labels = Vec<(&'static str, String)>;
-type Gauges = Family<Labels, Gauge<u64, AtomicU64>>;
+/// The other metrics are gauges.
+const COUNTERS: [&str; 5] = [
+    "events",
+    "errors",
+    "dead_letters",
+    "requests",
+    "differences",
+];
+
+type Label = (&'static str, String);
 
 pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<String> {
     let mut registry = Registry::with_prefix("rivven_connect");
@@ -25,167 +33,141 @@ pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<Strin
         ConstGauge::new(uptime.as_secs_f64()),
     );
     for role in [Role::Source, Role::Sink] {
-        register(
-            registry.sub_registry_with_prefix(role.as_str()),
+        let own = statuses.iter().filter(|status| status.role == role);
+        let mut metrics = Metrics {
+            registry: registry.sub_registry_with_prefix(role.as_str()),
             role,
-            statuses,
-        );
+            reports: own.map(|status| status.report()).collect(),
+        };
+        metrics.of_all();
+        match role {
+            Role::Source => metrics.of_sources(),
+            Role::Sink => metrics.of_sinks(),
+        }
     }
-    register_copies(registry.sub_registry_with_prefix("source"), statuses);
-    register_comparisons(registry.sub_registry_with_prefix("source_verify"), statuses);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
-fn labels(status: &Status) -> Labels {
-    let name = status.name.replace(['"', '\\', '\n'], "_");
-    vec![(status.role.as_str(), name)]
+struct Metrics<'a> {
+    registry: &'a mut Registry,
+    role: Role,
+    reports: Vec<Report>,
 }
 
-/// The metrics have no table label, because a database may have thousands. `/health` lists the tables.
-fn register_copies(registry: &mut Registry, statuses: &[Arc<Status>]) {
-    let [left, rows, estimated, waiting]: [Gauges; 4] = Default::default();
-    for status in statuses.iter().filter(|status| status.role == Role::Source) {
-        let (report, labels) = (status.report(), labels(status));
-        let copy = report.copy.as_ref();
-        for (family, value) in [
-            (&left, Some(copy.map_or(0, |copy| copy.tables_left as u64))),
-            (&rows, copy.map(|copy| copy.rows)),
-            (&estimated, copy.and_then(|copy| copy.estimated_rows)),
-            (&waiting, copy.map(|copy| copy.waiting_for.is_some().into())),
-        ] {
-            if let Some(value) = value {
-                family.get_or_create(&labels).set(value);
+impl Metrics<'_> {
+    /// `read` returns the values of one connector, each with its further label.
+    fn family<I>(&mut self, name: &str, help: &str, read: impl Fn(&Report) -> I)
+    where
+        I: IntoIterator<Item = (Option<Label>, u64)>,
+    {
+        let counters = Family::<Vec<Label>, Counter>::default();
+        let gauges = Family::<Vec<Label>, Gauge<u64, AtomicU64>>::default();
+        for report in &self.reports {
+            let connector = report.name.replace(['"', '\\', '\n'], "_");
+            for (label, value) in read(report) {
+                let mut labels = vec![(self.role.as_str(), connector.clone())];
+                labels.extend(label);
+                counters.get_or_create(&labels).inc_by(value);
+                gauges.get_or_create(&labels).set(value);
             }
         }
+        if COUNTERS.contains(&name) {
+            self.registry.register(name, help, counters);
+        } else {
+            self.registry.register(name, help, gauges);
+        }
     }
-    for (name, help, family) in [
-        ("copy_tables_left", "Tables that are not copied yet", left),
-        ("copy_rows", "Rows copied of the current table", rows),
-        (
-            "copy_estimated_rows",
-            "Estimated rows of the current table",
-            estimated,
-        ),
-        ("copy_waiting", "Whether the copy waits", waiting),
-    ] {
-        registry.register(name, help, family);
+
+    fn add(&mut self, name: &str, help: &str, read: fn(&Report) -> Option<u64>) {
+        self.family(name, help, |it| Some((None, read(it)?)));
+    }
+
+    fn of_all(&mut self) {
+        self.add("events", "Records delivered", |it| {
+            Some(it.events_processed)
+        });
+        self.add("errors", "Errors", |it| Some(it.errors_count));
+        self.add("running", "Whether the connector is running", |it| {
+            Some((it.status == State::Running).into())
+        });
+        self.family("state", "1 for the current state", |it| {
+            State::ALL.map(|state| labelled("state", state.into(), it.status == state))
+        });
+        self.add("stale_tables", "Tables whose rows may be wrong", |it| {
+            Some(it.stale_tables.len() as u64)
+        });
+        self.family("warning", "1 for each current warning", |it| {
+            let all = it.warnings.clone().into_iter();
+            all.map(|warning| labelled("reason", warning.reason, true))
+        });
+    }
+
+    fn of_sinks(&mut self) {
+        self.add("lag", "Records after the committed offsets", |it| it.lag);
+        let help = "Records sent to the dead-letter topic";
+        self.add("dead_letters", help, |it| it.dead_letters);
+    }
+
+    fn of_sources(mut self) {
+        self.family("requests", "Requests to a webhook source", |it| {
+            let all = it.requests.clone().into_iter();
+            all.map(|(outcome, count)| labelled("outcome", outcome, count))
+        });
+        let help = "WAL that the slot holds back, without the replay window";
+        self.add("retained_wal_bytes", help, |it| it.retained_wal_bytes);
+        let help = "WAL that the slot holds back to publish it again if the broker loses records";
+        self.add("replay_wal_bytes", help, |it| it.replay_wal_bytes);
+        let help = "Age of the last change when it was published";
+        self.add("lag_seconds", help, |it| it.lag_seconds);
+
+        // These have no table label, because a database may have thousands. `/health` lists the tables.
+        self.add("copy_tables_left", "Tables that are not copied yet", |it| {
+            Some(it.copy.as_ref().map_or(0, |copy| copy.tables_left as u64))
+        });
+        self.add("copy_rows", "Rows copied of the current table", |it| {
+            Some(it.copy.as_ref()?.rows)
+        });
+        let help = "Estimated rows of the current table";
+        self.add("copy_estimated_rows", help, |it| {
+            it.copy.as_ref()?.estimated_rows
+        });
+        self.add("copy_waiting", "Whether the copy waits", |it| {
+            Some(it.copy.as_ref()?.waiting_for.is_some().into())
+        });
+
+        self.of_comparisons();
+    }
+
+    fn of_comparisons(mut self) {
+        self.registry = self.registry.sub_registry_with_prefix("verify");
+        self.reports.retain(|it| it.comparisons.is_some());
+        let help = "1 for the last comparison's result";
+        self.family("verdict", help, |it| {
+            let current = it.verify.as_ref().map(|it| it.verdict);
+            [
+                ("pending", None),
+                ("equal", Some(Verdict::Equal)),
+                ("unknown", Some(Verdict::Unknown)),
+                ("differs", Some(Verdict::Differs)),
+            ]
+            .map(|(name, verdict)| labelled("verdict", name, verdict == current))
+        });
+        self.add("differences", "Tables found to differ", |it| {
+            Some(it.comparisons.as_ref()?.differences)
+        });
+        let help = "Time since the last comparison";
+        self.add("age_seconds", help, |it| {
+            Some(it.comparisons.as_ref()?.last_end.elapsed().as_secs())
+        });
+        let help = "Pause between comparisons";
+        self.add("interval_seconds", help, |it| {
+            Some(it.comparisons.as_ref()?.interval.as_secs())
+        });
     }
 }
 
-fn register_comparisons(registry: &mut Registry, statuses: &[Arc<Status>]) {
-    let [verdicts, age, interval]: [Gauges; 3] = Default::default();
-    let differences = Family::<Labels, Counter>::default();
-    for status in statuses {
-        let (report, labels) = (status.report(), labels(status));
-        let Some(comparisons) = report.comparisons else {
-            continue;
-        };
-        age.get_or_create(&labels)
-            .set(comparisons.last_end.elapsed().as_secs());
-        interval
-            .get_or_create(&labels)
-            .set(comparisons.interval.as_secs());
-        differences
-            .get_or_create(&labels)
-            .inc_by(comparisons.differences);
-        let current = report.verify.map(|it| it.verdict);
-        for (name, verdict) in [
-            ("pending", None),
-            ("equal", Some(Verdict::Equal)),
-            ("unknown", Some(Verdict::Unknown)),
-            ("differs", Some(Verdict::Differs)),
-        ] {
-            let mut labels = labels.clone();
-            labels.push(("verdict", name.to_owned()));
-            verdicts
-                .get_or_create(&labels)
-                .set((verdict == current).into());
-        }
-    }
-    registry.register("verdict", "1 for the last comparison's result", verdicts);
-    registry.register("differences", "Tables found to differ", differences);
-    registry.register("age_seconds", "Time since the last comparison", age);
-    registry.register("interval_seconds", "Pause between comparisons", interval);
-}
-
-fn register(registry: &mut Registry, role: Role, statuses: &[Arc<Status>]) {
-    let [events, errors, dead_letters, requests]: [Family<Labels, Counter>; 4] = Default::default();
-    let [running, states, backlog, replay, delay, stale, warnings]: [Gauges; 7] =
-        Default::default();
-    for status in statuses.iter().filter(|status| status.role == role) {
-        let report = status.report();
-        let labels = labels(status);
-        events
-            .get_or_create(&labels)
-            .inc_by(report.events_processed);
-        errors.get_or_create(&labels).inc_by(report.errors_count);
-        dead_letters
-            .get_or_create(&labels)
-            .inc_by(report.dead_letters.unwrap_or(0));
-        running
-            .get_or_create(&labels)
-            .set((report.status == State::Running).into());
-        if let Some(value) = report.lag.or(report.retained_wal_bytes) {
-            backlog.get_or_create(&labels).set(value);
-        }
-        if let Some(bytes) = report.replay_wal_bytes {
-            replay.get_or_create(&labels).set(bytes);
-        }
-        if let Some(seconds) = report.lag_seconds {
-            delay.get_or_create(&labels).set(seconds);
-        }
-        for (outcome, count) in &report.requests {
-            let mut labels = labels.clone();
-            labels.push(("outcome", (*outcome).to_owned()));
-            requests.get_or_create(&labels).inc_by(*count);
-        }
-        stale
-            .get_or_create(&labels)
-            .set(report.stale_tables.len() as u64);
-        for warning in &report.warnings {
-            let mut labels = labels.clone();
-            labels.push(("reason", warning.reason.to_owned()));
-            warnings.get_or_create(&labels).set(1);
-        }
-        for state in State::ALL {
-            let mut labels = labels.clone();
-            labels.push(("state", <&str>::from(state).to_owned()));
-            states
-                .get_or_create(&labels)
-                .set((report.status == state).into());
-        }
-    }
-    registry.register("events", "Records delivered", events);
-    registry.register("errors", "Errors", errors);
-    registry.register("running", "Whether the connector is running", running);
-    registry.register("state", "1 for the current state", states);
-    registry.register("stale_tables", "Tables whose rows may be wrong", stale);
-    registry.register("warning", "1 for each current warning", warnings);
-    if role == Role::Source {
-        registry.register("requests", "Requests to a webhook source", requests);
-        registry.register(
-            "retained_wal_bytes",
-            "WAL that the slot holds back, without the replay window",
-            backlog,
-        );
-        registry.register(
-            "replay_wal_bytes",
-            "WAL that the slot holds back to publish it again if the broker loses records",
-            replay,
-        );
-        registry.register(
-            "lag_seconds",
-            "Age of the last change when it was published",
-            delay,
-        );
-    } else {
-        registry.register("lag", "Records after the committed offsets", backlog);
-        registry.register(
-            "dead_letters",
-            "Records sent to the dead-letter topic",
-            dead_letters,
-        );
-    }
+fn labelled(name: &'static str, text: &str, value: impl Into<u64>) -> (Option<Label>, u64) {
+    (Some((name, text.to_owned())), value.into())
 }

@@ -1,11 +1,12 @@
 //! The state and counters of one connector.
 
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::lock::Lock;
 use crate::redact::Redactor;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -23,8 +24,8 @@ impl Role {
     }
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Serialize)]
-#[serde(into = "&str")]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum State {
     #[default]
     Starting,
@@ -59,7 +60,7 @@ impl From<State> for &str {
 }
 
 /// The copy that a CDC source works on.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct CopyProgress {
     pub(crate) table: String,
     pub(crate) rows: u64,
@@ -72,7 +73,7 @@ pub(crate) struct CopyProgress {
 }
 
 /// A table that may differ from its records, or that the source cannot capture.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct StaleTable {
     pub(crate) table: String,
     pub(crate) cause: String,
@@ -111,13 +112,14 @@ pub(crate) struct Warning {
 }
 
 /// A connector's entry in `/health`.
-#[derive(Clone, Default, Serialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
-    name: String,
+    pub(crate) name: String,
     pub(crate) status: State,
     pub(crate) events_processed: u64,
     pub(crate) errors_count: u64,
-    last_error: Option<String>,
+    pub(crate) last_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letters: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,12 +139,12 @@ pub(crate) struct Report {
     pub(crate) copy: Option<CopyProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stale_tables: Vec<StaleTable>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub(crate) verify: Option<Verified>,
     #[serde(skip)]
     pub(crate) comparisons: Option<Comparisons>,
     /// Sorted by reason.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
     pub(crate) warnings: Vec<Warning>,
     /// The broker has every change that the database's log holds before this position.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,8 +160,8 @@ pub(crate) struct Report {
 pub(crate) struct Status {
     pub(crate) role: Role,
     pub(crate) name: String,
-    redactor: Redactor,
-    report: Mutex<Report>,
+    pub(crate) redactor: Redactor,
+    report: Lock<Report>,
     has_progressed: AtomicBool,
 }
 
@@ -174,13 +176,13 @@ impl Status {
             role,
             name: name.to_owned(),
             redactor,
-            report: Mutex::new(report),
+            report: Lock::new(report),
             has_progressed: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.report.lock()
     }
 
     pub(crate) fn report(&self) -> Report {

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+
+use crate::lock::Lock;
 
 /// How long the worker uses fewer connections after the broker refuses one. Probing the limit again
 /// briefly takes all connections allowed for this address, so it must be rare.
@@ -16,7 +17,7 @@ const REDUCED_FOR: Duration = Duration::from_mins(5);
 const PUBLISH_INTERVAL: Duration = Duration::from_micros(250);
 const PUBLISH_BURST: Duration = Duration::from_millis(200);
 
-static BUDGET: Mutex<Budget> = Mutex::new(Budget {
+static BUDGET: Lock<Budget> = Lock::new(Budget {
     clients: 0,
     shares: BTreeMap::new(),
     reduced: None,
@@ -36,10 +37,6 @@ struct Budget {
 struct Usage {
     extra: usize,
     wants_more: bool,
-}
-
-fn budget() -> MutexGuard<'static, Budget> {
-    BUDGET.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Budget {
@@ -65,14 +62,14 @@ pub(super) struct Counted(());
 
 impl Counted {
     pub(super) fn new() -> Self {
-        budget().clients += 1;
+        BUDGET.lock().clients += 1;
         Self(())
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        budget().clients -= 1;
+        BUDGET.lock().clients -= 1;
     }
 }
 
@@ -93,19 +90,22 @@ impl Share {
 
     /// Records how many extra connections this source has, and whether it needs more.
     pub(crate) fn report(&self, extra: usize, wants_more: bool) {
-        budget().shares.insert(self.id, Usage { extra, wants_more });
+        BUDGET
+            .lock()
+            .shares
+            .insert(self.id, Usage { extra, wants_more });
     }
 
     /// Whether a source with `extra` connections may open another one.
     pub(crate) fn may_grow(&self, extra: usize) -> bool {
-        let budget = budget();
+        let budget = BUDGET.lock();
         budget.clients < budget.limit(self.configured) && !budget.has_poorer(extra)
     }
 
     /// Whether this source must close a connection. Sources may differ by one connection, because
     /// otherwise they would pass it back and forth.
     pub(crate) fn must_shrink(&self, extra: usize) -> bool {
-        let budget = budget();
+        let budget = BUDGET.lock();
         let limit = budget.limit(self.configured);
         budget.clients > limit
             || (budget.clients == limit && budget.has_poorer(extra.saturating_sub(1)))
@@ -113,20 +113,20 @@ impl Share {
 
     /// The most connections that a source can get.
     pub(crate) fn limit(&self) -> usize {
-        budget().limit(self.configured)
+        BUDGET.lock().limit(self.configured)
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        budget().shares.remove(&self.id);
+        BUDGET.lock().shares.remove(&self.id);
     }
 }
 
 /// Lowers the limit after the broker has refused a connection or a request. A quarter of the connections
 /// that it accepted is left to other clients with the same address.
 pub(super) fn reduce() {
-    let mut budget = budget();
+    let mut budget = BUDGET.lock();
     if budget.shares.values().all(|usage| usage.extra == 0) {
         return;
     }
@@ -143,14 +143,14 @@ pub(super) fn reduce() {
 
 /// Restores the full limit. A stopping broker also refuses connections, regardless of its limit.
 pub(super) fn forget_refusals() {
-    budget().reduced = None;
+    BUDGET.lock().reduced = None;
 }
 
 /// Waits until the worker may publish. Records queue up meanwhile, so the next requests are larger.
 pub(super) async fn pace() {
     let now = Instant::now();
     let turn = {
-        let mut budget = budget();
+        let mut budget = BUDGET.lock();
         let turn = budget.next_publish.map_or(now, |next| next.max(now));
         budget.next_publish = Some(turn + PUBLISH_INTERVAL);
         turn

@@ -3,7 +3,7 @@
 mod budget;
 mod transport;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::{Deref, DerefMut, Range};
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -23,6 +23,14 @@ pub(crate) const STATE_TOPIC_PREFIX: &str = "rivven-connect-state.";
 
 pub(crate) fn check_topic_name(name: &str) -> Result<()> {
     check_name(name).map_err(|why| anyhow!("the topic name {why}"))
+}
+
+/// The partitions of a topic that has `count` of them.
+pub(crate) fn numbered(topic: &str, count: u32) -> impl Iterator<Item = Partition> {
+    (0..count).map(|index| Partition {
+        topic: topic.to_owned(),
+        index,
+    })
 }
 
 /// A client that connects on first use. It dereferences to [`Client`].
@@ -75,6 +83,18 @@ impl Broker {
             Err(error) if Refused::is(&error, Class::NotFound) => Ok(None),
             count => Ok(Some(count?).filter(|count| *count > 0)),
         }
+    }
+
+    /// The partitions of those topics that exist.
+    pub(crate) async fn partitions_of(
+        &mut self,
+        topics: &BTreeSet<String>,
+    ) -> Result<Vec<Partition>> {
+        let mut partitions = Vec::new();
+        for topic in topics {
+            partitions.extend(numbered(topic, self.partitions(topic).await?.unwrap_or(0)));
+        }
+        Ok(partitions)
     }
 
     /// Creates a topic unless it exists, and returns its number of partitions.

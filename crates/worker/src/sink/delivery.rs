@@ -3,15 +3,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rivven_protocol::MessageData;
 
 use crate::http::InternalError;
+use crate::lock::Lock;
 use crate::pack::Id;
 
 #[derive(Default)]
-pub(crate) struct Delivery(Mutex<State>);
+pub(crate) struct Delivery(Lock<State>);
 
 #[derive(Default)]
 struct State {
@@ -26,15 +26,11 @@ struct State {
 }
 
 impl Delivery {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn next_request<'a>(
         &self,
         records: &'a [MessageData],
     ) -> Option<Vec<&'a MessageData>> {
-        let state = self.lock();
+        let state = self.0.lock();
         let pending = records
             .iter()
             .filter(|record| !state.settled.contains_key(&Id::of(record)));
@@ -43,19 +39,19 @@ impl Delivery {
     }
 
     pub(crate) fn accept(&self, record: &MessageData) {
-        self.lock().settled.insert(Id::of(record), None);
+        self.0.lock().settled.insert(Id::of(record), None);
     }
 
     pub(crate) fn reject(&self, record: &MessageData, reason: &dyn Display) {
         let reason = Some(reason.to_string());
-        self.lock().settled.insert(Id::of(record), reason);
+        self.0.lock().settled.insert(Id::of(record), reason);
     }
 
     /// Handles a refused request: halves the next request, or rejects the record if there was only one.
     pub(crate) fn narrow(&self, records: &[&MessageData], reason: &dyn Display) {
         match records {
             [record] => self.reject(record, reason),
-            _ => self.lock().limit = Some((records.len() / 2).max(1)),
+            _ => self.0.lock().limit = Some((records.len() / 2).max(1)),
         }
     }
 
@@ -65,39 +61,42 @@ impl Delivery {
         match records {
             _ if !error.is::<InternalError>() => {}
             [record] => {
-                self.lock().suspect.get_or_insert_with(|| (*record).clone());
+                self.0
+                    .lock()
+                    .suspect
+                    .get_or_insert_with(|| (*record).clone());
             }
             _ => self.narrow(records, error),
         }
     }
 
     pub(crate) fn take_suspect(&self) -> Option<MessageData> {
-        self.lock().suspect.take()
+        self.0.lock().suspect.take()
     }
 
     pub(crate) fn add_object(&self, path: String) {
-        self.lock().objects.insert(path);
+        self.0.lock().objects.insert(path);
     }
 
     pub(crate) fn has_object(&self, path: &str) -> bool {
-        self.lock().objects.contains(path)
+        self.0.lock().objects.contains(path)
     }
 
     /// Doubles the size of the next request, after one was accepted.
     pub(crate) fn widen(&self) {
-        if let Some(limit) = &mut self.lock().limit {
+        if let Some(limit) = &mut self.0.lock().limit {
             *limit = limit.saturating_mul(2);
         }
     }
 
     /// How many records are accepted or rejected, or how many objects are stored.
     pub(crate) fn settled(&self) -> usize {
-        let state = self.lock();
+        let state = self.0.lock();
         state.settled.len() + state.objects.len()
     }
 
     /// Why a record was rejected, if it was.
     pub(crate) fn reason(&self, record: &MessageData) -> Option<String> {
-        self.lock().settled.get(&Id::of(record))?.clone()
+        self.0.lock().settled.get(&Id::of(record))?.clone()
     }
 }

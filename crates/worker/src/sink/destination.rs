@@ -87,9 +87,9 @@ pub(crate) trait Replica: Send + Sync {
 pub(crate) trait Destination: Send + Sync {
     fn batching(&self) -> Batching;
 
-    /// Returns once the destination has stored all records except the rejected ones, which are returned
-    /// in order. After an error, it is called again with the same batch.
-    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>>;
+    /// Returns once the destination has stored all records except those that it has rejected in the
+    /// batch's `delivery`. After an error, it is called again with the same batch.
+    async fn write(&self, batch: Arc<Batch>) -> Result<()>;
 
     /// Set if the destination is right only with every record of a topic.
     fn replica(&self) -> Option<&dyn Replica> {

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::destination::{Batch, Batching, Destination, Rejection};
+use super::destination::{Batch, Batching, Destination};
 use super::envelope;
 use crate::config::{number, yes};
 use crate::http::{self, Auth, Headers};
@@ -136,7 +136,7 @@ impl Destination for Webhook {
         )
     }
 
-    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
+    async fn write(&self, batch: Arc<Batch>) -> Result<()> {
         while let Some(records) = batch.next_request() {
             let topic = &batch.partition.topic;
             let response = self.send(topic, &records).await?;
@@ -166,7 +166,7 @@ impl Destination for Webhook {
                 }
             }
         }
-        Ok(batch.rejections())
+        Ok(())
     }
 
     /// Repeats the last delivered record, which a receiver must expect after any restart.

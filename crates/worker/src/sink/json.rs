@@ -41,7 +41,7 @@ pub(crate) fn indented(json: &str) -> Option<String> {
 }
 
 /// Strings, numbers, words and punctuation, without the space between them.
-fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
+pub(super) fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         json = json.trim_ascii_start();
         let bytes = json.as_bytes();

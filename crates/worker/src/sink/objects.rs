@@ -13,7 +13,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::destination::{Batch, Batching, Destination, Rejection, Replica};
+use super::destination::{Batch, Batching, Destination, Replica};
 use super::formats::{Compression, Format};
 use super::names::{self, Partitioning};
 use super::stores::{self, Azure, Gcs, Provider, S3};
@@ -269,7 +269,7 @@ impl Destination for Objects {
         Vec::from_iter(placeholder_warning(self.encoder.prefix.as_ref()))
     }
 
-    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
+    async fn write(&self, batch: Arc<Batch>) -> Result<()> {
         let (encoder, (sender, mut receiver)) = (self.encoder.clone(), mpsc::channel(1));
         let records = batch.clone();
         let encoding = tokio::task::spawn_blocking(move || encoder.encode(&records, &sender));
@@ -280,6 +280,6 @@ impl Destination for Objects {
             })
             .await?;
         encoding.await??;
-        Ok(Vec::new())
+        Ok(())
     }
 }

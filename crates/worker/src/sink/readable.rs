@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::json::tokens;
+
 /// DuckDB and `serde_json` stop at 128 levels, and a line adds one to those of its value.
 const MAX_DEPTH: usize = 120;
 
@@ -21,6 +23,7 @@ pub(crate) fn is_readable(json: &str) -> bool {
                 names.truncate(start);
             }
             ":" => names.push(std::mem::take(&mut string)),
+            _ if !token.starts_with('"') => {}
             _ => match decode(token) {
                 Some(text) => string = text,
                 None => return false,
@@ -41,22 +44,4 @@ fn decode(string: &str) -> Option<Cow<'_, str>> {
     } else {
         string.get(1..string.len() - 1).map(Cow::Borrowed)
     }
-}
-
-/// Brackets, colons, and strings with their quotes.
-fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        let is_start = |byte| matches!(byte, b'{' | b'}' | b'[' | b']' | b':' | b'"');
-        rest = &rest[rest.bytes().position(is_start)?..];
-        let (bytes, mut end) = (rest.as_bytes(), 1);
-        if bytes[0] == b'"' {
-            while *bytes.get(end)? != b'"' {
-                end += if bytes[end] == b'\\' { 2 } else { 1 };
-            }
-            end += 1;
-        }
-        let token;
-        (token, rest) = rest.split_at(end);
-        Some(token)
-    })
 }

@@ -11,7 +11,7 @@ use rivven_protocol::Request;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 
 use super::dead_letters::{self, Streak};
-use super::destination::{Batch, Destination, Rejection};
+use super::destination::{Batch, Destination};
 use super::entry::Entry;
 use super::reader::{Progress, Reader};
 use super::subscription;
@@ -32,7 +32,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 struct Write<'a> {
     batch: Arc<Batch>,
     /// Dropping it cancels the write, so that the write cannot overtake its own retry.
-    rejections: RemoteHandle<Result<Vec<Rejection>>>,
+    result: RemoteHandle<Result<()>>,
     _slots: SemaphorePermit<'a>,
 }
 
@@ -137,14 +137,12 @@ impl Sink {
             let mut result = Ok(());
             // Writes come in the order of reading, so no commit passes a batch in flight.
             while let Some(mut write) = writes.recv().await {
-                let Some(rejections) = self.complete(context, broker, &mut write).await? else {
+                if !self.complete(context, broker, &mut write).await? {
                     // Frees the slots for which the reader may wait.
                     drop(writes);
                     break;
-                };
-                let committed = self
-                    .finish(context, broker, &write.batch, rejections)
-                    .await?;
+                }
+                let committed = self.finish(context, broker, &write.batch).await?;
                 if committed.is_err() {
                     reading.stop.cancel();
                 }
@@ -163,37 +161,37 @@ impl Sink {
         let (destination, records) = (self.destination.clone(), batch.clone());
         let write = async move {
             if records.records.is_empty() {
-                return Ok(Vec::new());
+                return Ok(());
             }
             destination.write(records).await
         };
-        let (task, rejections) = write.remote_handle();
+        let (task, result) = write.remote_handle();
         tokio::spawn(task);
         Write {
             batch,
-            rejections,
+            result,
             _slots: slots,
         }
     }
 
-    /// Retries a write until it succeeds, or returns `None` when the worker stops. A new start of the
+    /// Retries a write until it succeeds, or returns false when the worker stops. A new start of the
     /// sink would repeat the delivered part of the batch, and the writes after it.
     async fn complete(
         &self,
         context: &Context,
         broker: &Mutex<Broker>,
         write: &mut Write<'_>,
-    ) -> Result<Option<Vec<Rejection>>> {
+    ) -> Result<bool> {
         let (mut backoff, mut settled) = (Backoff::default(), 0);
         let (batch, mut trial) = (&write.batch, Trial::default());
-        let mut result = (&mut write.rejections).await;
+        let mut result = (&mut write.result).await;
         loop {
-            if let (Ok(_), Some(replica)) = (&result, self.destination.replica()) {
-                result = replica.commit(context, batch).await.and(result);
+            if let (Ok(()), Some(replica)) = (&result, self.destination.replica()) {
+                result = replica.commit(context, batch).await;
             }
             let mut error = match result {
                 Err(error) if !error.is::<Permanent>() => error,
-                result => return result.map(Some),
+                result => return result.map(|()| true),
             };
             if let Some(record) = batch.delivery.take_suspect() {
                 let mut problem = format!(
@@ -227,7 +225,7 @@ impl Sink {
             }
             let pause = backoff.after(&error, &context.config.settings.retry);
             if !context.pause_to_retry(pause).await {
-                return Ok(None);
+                return Ok(false);
             }
             result = self.destination.write(batch.clone()).await;
         }
@@ -240,11 +238,11 @@ impl Sink {
         context: &Context,
         broker: &Mutex<Broker>,
         batch: &Batch,
-        rejections: Vec<Rejection>,
     ) -> Result<Result<()>> {
         let Batch {
             partition, next, ..
         } = batch;
+        let rejections = batch.rejections();
         let delivered = batch.records.len() - rejections.len();
         let alarm = self.streak.add(delivered, &rejections);
         let broker = &mut *broker.lock().await;

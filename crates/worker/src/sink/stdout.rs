@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 
-use super::destination::{Batch, Batching, Destination, Rejection};
+use super::destination::{Batch, Batching, Destination};
 use super::envelope;
 use super::json::indented;
 use crate::config::yes;
@@ -71,7 +71,7 @@ impl Destination for Stdout {
         Batching::ordered(1000, Duration::ZERO)
     }
 
-    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
+    async fn write(&self, batch: Arc<Batch>) -> Result<()> {
         let mut text = String::new();
         for record in &batch.records {
             text.extend([&self.format(&batch.partition.topic, record)?, "\n"]);
@@ -81,6 +81,6 @@ impl Destination for Stdout {
         tokio::task::spawn_blocking(print)
             .await?
             .context("cannot write to standard output; check what reads it")?;
-        Ok(Vec::new())
+        Ok(())
     }
 }

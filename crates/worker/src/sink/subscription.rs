@@ -11,7 +11,6 @@ use crate::broker::{Broker, Partition, check_topic_name};
 use crate::status::Status;
 
 pub(crate) async fn partitions(broker: &mut Broker, entry: &Entry) -> Result<Vec<Partition>> {
-    let mut partitions = Vec::new();
     let mut topics = BTreeSet::from_iter(broker.topics().await?);
     // The list lacks the topics that the login may not see. Asking for one by name shows the denial.
     let named = entry
@@ -19,16 +18,8 @@ pub(crate) async fn partitions(broker: &mut Broker, entry: &Entry) -> Result<Vec
         .iter()
         .filter(|it| check_topic_name(it).is_ok());
     topics.extend(named.cloned());
-    for topic in topics {
-        if entry.reads(&topic) {
-            let count = broker.partitions(&topic).await?.unwrap_or(0);
-            partitions.extend((0..count).map(|index| Partition {
-                topic: topic.clone(),
-                index,
-            }));
-        }
-    }
-    Ok(partitions)
+    topics.retain(|topic| entry.reads(topic));
+    broker.partitions_of(&topics).await
 }
 
 /// The offsets to read from, all committed. `start` applies where the group has none.

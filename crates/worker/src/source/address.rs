@@ -84,10 +84,11 @@ fn tls_mode(name: &str) -> &str {
     }
 }
 
-/// The advice after a failed login, if a setting ends with a line break, as a Secret made from a file
-/// does. The break is not removed, because a password can really have one.
-pub(super) fn line_break(settings: &[(&str, &str)]) -> Option<String> {
-    let mut settings = settings.iter();
-    let (name, _) = settings.find(|(_, value)| value.ends_with(['\n', '\r']))?;
-    Some(format!("the {name} ends with a line break: remove it"))
+/// The advice after a failed login. It names a setting that ends with a line break, as a Secret made from a
+/// file does. The break is not removed, because a password can really have one.
+pub(super) fn advice(is_refused: bool, settings: &[(&str, &str)], otherwise: &str) -> String {
+    match settings.iter().find(|it| it.1.ends_with(['\n', '\r'])) {
+        Some((name, _)) if is_refused => format!("the {name} ends with a line break: remove it"),
+        _ => format!("check host, port, {otherwise}"),
+    }
 }

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
@@ -16,16 +15,15 @@ use rivven_protocol::{BatchRecord, MessageData};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::cdc::Cdc;
 use super::event::Generation;
-use super::lost_copies::CopyTimes;
 use super::marks::{Check, Marks};
-use super::overlap::{self, Watch};
 use super::publisher::Publisher;
 use super::recipe::Recipes;
+use super::roster::Roster;
 use super::selection::SnapshotMode;
 use super::tail::{Own, Tail};
-use super::verdicts::Verdicts;
-use super::{command, history};
+use super::{command, history, overlap};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
 use crate::connector::Context;
 
@@ -40,7 +38,7 @@ const COPY: &str = "copy";
 const ATTACHMENT: &str = "attachment";
 
 /// Older worker versions wrote only `state`.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint<T> {
     #[serde(flatten)]
     pub(crate) state: T,
@@ -71,56 +69,13 @@ pub(crate) struct Checkpoint<T> {
     last_copy: Option<i64>,
 }
 
-/// Whether the database can continue at a checkpoint.
-pub(crate) enum Fit {
-    Yes,
+/// Why a source cannot resume.
+pub(crate) enum Gap {
+    NoCheckpoint,
     /// Changes may be missing, for this reason.
-    No(String),
+    Loss(String),
     /// The source was interrupted while it started over.
     StartingOver,
-}
-
-#[allow(clippy::large_enum_variant, reason = "there is one at each start")]
-pub(crate) enum Start<T> {
-    Resume(Checkpoint<T>),
-    Anew(Generation),
-}
-
-/// What a process remembers in case the broker loses checkpoints.
-#[derive(Default)]
-pub(crate) struct Memory {
-    /// The generation of the last saved checkpoint.
-    generation: Mutex<Option<Generation>>,
-    copies: CopyTimes,
-    pub(crate) verdicts: Verdicts,
-    /// Why a new source waits. Each retry would otherwise search the topics again.
-    overlap: OnceLock<String>,
-}
-
-impl Memory {
-    fn get(&self) -> Option<Generation> {
-        *self
-            .generation
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set(&self, generation: Generation) {
-        *self
-            .generation
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(generation);
-    }
-}
-
-/// What [`Checkpoints::start`] must know about a source.
-pub(crate) struct Source {
-    pub(crate) mode: SnapshotMode,
-    /// The topic of each table.
-    pub(crate) tables: BTreeMap<String, String>,
-    /// The fingerprint of the settings that select tables.
-    pub(crate) selection: u32,
-    pub(crate) traces: Traces,
 }
 
 /// What the database shows of earlier runs of a source.
@@ -131,14 +86,6 @@ pub(crate) enum Traces {
     Possible,
     /// A worker has confirmed changes.
     Certain,
-}
-
-#[allow(clippy::large_enum_variant, reason = "there is one at each start")]
-enum Found<T> {
-    Usable(Checkpoint<T>),
-    Nothing,
-    StartingOver,
-    Loss(String),
 }
 
 /// An attachment of the next checkpoint, and its offset if the broker has it.
@@ -167,7 +114,7 @@ impl Attachment {
 
 pub(crate) struct Checkpoints<'a, T> {
     context: &'a Context,
-    memory: &'a Memory,
+    source: &'a Cdc,
     /// This client does not retry, because the database would get no response while it waits.
     broker: Broker,
     partition: Partition,
@@ -178,29 +125,20 @@ pub(crate) struct Checkpoints<'a, T> {
     attachment: Attachment,
     recipes: Attachment,
     own: Own,
-    selection: u32,
-    watch: Watch,
     /// The tables whose repeated changes may get other numbers than they had, so that readers would
     /// drop some and apply others twice. A `sequence` counts only the changes of selected tables.
-    pub(crate) renumbered: BTreeSet<String>,
+    renumbered: BTreeSet<String>,
     /// What followed the checkpoint at which the source has resumed.
     pub(crate) tail: Tail,
     due: Instant,
 }
 
-impl<T> Checkpoint<T> {
-    pub(crate) fn first(state: T, generation: Generation) -> Self {
+impl<T: Default> Checkpoint<T> {
+    fn first(generation: Generation) -> Self {
         Self {
-            state,
             generation,
             is_new: generation == Generation::default(),
-            marks: Marks::default(),
-            requests_end: None,
-            attachment: None,
-            recipes: None,
-            source: None,
-            unfinished: BTreeSet::new(),
-            last_copy: None,
+            ..Self::default()
         }
     }
 
@@ -212,124 +150,115 @@ impl<T> Checkpoint<T> {
     }
 }
 
-/// The checkpoint partition. `identity` separates sources of the same name that share a broker.
-fn partition(context: &Context, identity: &[String]) -> Partition {
-    let hash = crc32fast::hash(identity.join("\0").as_bytes());
-    Partition {
-        topic: format!("{STATE_TOPIC_PREFIX}{}.{hash:08x}", context.status.name),
-        index: 0,
-    }
-}
-
 /// Lets a source that has stopped at missing changes start over. Any other source writes its next
 /// checkpoint after this record, which then has no effect.
-pub(crate) async fn allow_start_over(context: &Context, identity: &[String]) -> Result<()> {
-    append(context, identity, START_OVER, "{}".to_owned()).await
+pub(crate) async fn allow_start_over(context: &Context, identity: &str) -> Result<()> {
+    request(context, identity, START_OVER, "{}".to_owned()).await
 }
 
 /// Asks the running or next started source to copy a table again.
-pub(crate) async fn request_copy(
-    context: &Context,
-    identity: &[String],
-    table: &str,
-) -> Result<()> {
-    append(context, identity, COPY, serde_json::to_string(table)?).await
+pub(crate) async fn request_copy(context: &Context, identity: &str, table: &str) -> Result<()> {
+    request(context, identity, COPY, serde_json::to_string(table)?).await
 }
 
-async fn append(
+async fn request(
     context: &Context,
-    identity: &[String],
+    identity: &str,
     key: &'static str,
     value: String,
 ) -> Result<()> {
-    let (mut broker, partition) = (Broker::new(context), partition(context, identity));
-    broker.ensure_topic(&partition.topic, 1).await?;
-    let record = BatchRecord {
-        key: Some(key.into()),
-        value: value.into(),
-    };
-    broker.publish(&partition, vec![record]).await.map(drop)
+    let mut broker = Broker::new(context);
+    let partition = partition(&mut broker, context, identity).await?;
+    broker
+        .publish(&partition, batch(key, value))
+        .await
+        .map(drop)
 }
 
-impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T> {
-    pub(crate) async fn open(
-        context: &'a Context,
-        memory: &'a Memory,
-        identity: &[String],
-    ) -> Result<Self> {
-        let (mut broker, partition) = (
-            Broker::without_retries(context),
-            partition(context, identity),
-        );
-        broker.ensure_topic(&partition.topic, 1).await?;
+/// Creates the partition of a source's checkpoints, unless it exists.
+async fn partition(broker: &mut Broker, context: &Context, identity: &str) -> Result<Partition> {
+    let hash = crc32fast::hash(identity.as_bytes());
+    let topic = format!("{STATE_TOPIC_PREFIX}{}.{hash:08x}", context.status.name);
+    broker.ensure_topic(&topic, 1).await?;
+    Ok(Partition { topic, index: 0 })
+}
+
+fn batch(key: &'static str, value: impl Into<Bytes>) -> Vec<BatchRecord> {
+    vec![BatchRecord {
+        key: Some(key.into()),
+        value: value.into(),
+    }]
+}
+
+impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T> {
+    pub(crate) async fn open(context: &'a Context, source: &'a Cdc) -> Result<Self> {
+        let mut broker = Broker::without_retries(context);
         Ok(Self {
             context,
-            memory,
+            source,
+            partition: partition(&mut broker, context, &source.identity).await?,
             broker,
-            partition,
             saved: None,
             requests_end: 0,
             attachment: Attachment::default(),
             recipes: Attachment::default(),
             own: Own::default(),
-            selection: 0,
-            watch: Watch::default(),
             renumbered: BTreeSet::new(),
             tail: Tail::default(),
             due: Instant::now() + FIRST_INTERVAL,
         })
     }
 
-    /// Decides where the source starts. Fails if changes are missing and starting over is not allowed.
-    /// `fit` is also told whether the broker's volume was rebuilt right after the checkpoint. If it
-    /// accepts one, it is asked again with the records that followed.
+    /// Decides where the source starts, and whether it resumes there. Fails if changes are missing and
+    /// starting over is not allowed. `topics` has that of each table. `fit` is also told whether the volume was
+    /// rebuilt right after the checkpoint. If it finds no gap, it is asked again with the records that followed.
     pub(crate) async fn start(
         &mut self,
-        source: &Source,
+        topics: BTreeMap<String, String>,
+        traces: Traces,
         publisher: &mut Publisher,
-        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
-    ) -> Result<Start<T>> {
-        self.selection = source.selection;
+        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
+    ) -> Result<(Checkpoint<T>, bool)> {
         self.own = Own {
-            tables: source.tables.clone(),
+            tables: topics,
             databases: vec![publisher.database.clone()],
         };
         let bounds = self.broker.bounds(&self.partition).await?;
         let (found, is_allowed, others) = self.search(bounds.clone(), fit).await?;
         self.context.status.set_changes_missing(None);
         // The user can make requests before the first start.
-        let has_run = bounds.end > others || self.memory.get().is_some();
+        let has_run = bounds.end > others || self.generation().is_some();
         let loss = match found {
-            Found::Usable(checkpoint) => {
-                publisher.resume(checkpoint.marks.clone());
-                return Ok(Start::Resume(checkpoint));
+            Ok(checkpoint) => {
+                publisher.marks = Some(checkpoint.marks.clone());
+                return Ok((checkpoint, true));
             }
-            Found::Nothing if !has_run => {
+            Err(Gap::NoCheckpoint) if !has_run => {
                 // After a rename of the source or with a new broker, consumers may still have older
                 // rows.
                 let has_records = self.has_records().await?;
-                if source.traces == Traces::None && !has_records {
-                    return Ok(Start::Anew(Generation::default()));
+                if traces == Traces::None && !has_records {
+                    return Ok((Checkpoint::first(Generation::default()), false));
                 }
                 // With `never`, no `truncate` follows.
-                if has_records && !is_allowed && source.mode != SnapshotMode::Never {
+                if has_records && !is_allowed && self.source.mode != SnapshotMode::Never {
                     self.check_overlap().await?;
                 }
-                if source.traces == Traces::Certain {
+                if traces == Traces::Certain {
                     self.context.status.error(&anyhow!(
                         "the slot was used before, but the broker has no checkpoint; unless the source was renamed, changes may be missing. It starts over"
                     ));
                 }
                 None
             }
-            Found::Nothing => Some("the broker has lost all checkpoints".to_owned()),
-            Found::StartingOver => None,
-            Found::Loss(reason) => Some(reason),
+            Err(Gap::NoCheckpoint) => Some("the broker has lost all checkpoints".to_owned()),
+            Err(Gap::StartingOver) => None,
+            Err(Gap::Loss(reason)) => Some(reason),
         };
         if let Some(reason) = loss {
             // `initial` copies each table that no checkpoint names.
-            let is_initial = source.mode == SnapshotMode::Initial && self.saved.is_none();
-            if !(source.mode.may_start_over() || is_allowed || is_initial) {
+            let is_initial = self.source.mode == SnapshotMode::Initial && self.saved.is_none();
+            if !(self.source.mode.may_start_over() || is_allowed || is_initial) {
                 let command = command::start_over(self.context);
                 self.context.status.set_changes_missing(Some(&reason));
                 bail!("changes may be missing; to start over, run `{command}`. Cause: {reason}");
@@ -339,12 +268,17 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             self.context.status.error(&report);
         }
         let saved = self.saved.as_ref().map(|(saved, _)| saved.generation);
-        let newest = saved.max(self.memory.get()).unwrap_or_default();
-        Ok(Start::Anew(newest.max(self.tail.generation).next()))
+        let newest = saved.max(self.generation()).unwrap_or_default();
+        let generation = newest.max(self.tail.generation).next();
+        Ok((Checkpoint::first(generation), false))
+    }
+
+    fn generation(&self) -> Option<Generation> {
+        *self.source.memory.generation.lock()
     }
 
     async fn check_overlap(&mut self) -> Result<()> {
-        let overlap = match self.memory.overlap.get() {
+        let overlap = match self.source.memory.overlap.get() {
             Some(known) => Some(known.clone()),
             None => overlap::search(&mut self.broker, &self.own).await?,
         };
@@ -353,7 +287,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         };
         bail!(
             "{}. If the database has moved, run `{}` to replace them",
-            self.memory.overlap.get_or_init(|| overlap),
+            self.source.memory.overlap.get_or_init(|| overlap),
             command::start_over(self.context)
         )
     }
@@ -363,13 +297,13 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
     async fn search(
         &mut self,
         mut offsets: Range<u64>,
-        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Fit,
-    ) -> Result<(Found<T>, bool, u64)> {
+        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
+    ) -> Result<(Result<Checkpoint<T>, Gap>, bool, u64)> {
         let mut others = 0;
         let (mut is_allowed, mut is_rebuilt, mut lost) = (false, false, None);
         let found = loop {
             let Some(record) = self.last_record(offsets.clone()).await? else {
-                break lost.map_or(Found::Nothing, Found::Loss);
+                break Err(lost.map_or(Gap::NoCheckpoint, Gap::Loss));
             };
             is_rebuilt |= record.offset + 1 < offsets.end;
             offsets.end = record.offset;
@@ -390,16 +324,15 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             self.saved
                 .get_or_insert_with(|| (checkpoint.clone(), record.offset));
             // Consumers may have records of the later generation, which would override all new ones.
-            if Some(checkpoint.generation) < self.memory.get() {
-                break Found::Loss("the broker has lost the last copy".to_owned());
+            if Some(checkpoint.generation) < self.generation() {
+                break Err(Gap::Loss("the broker has lost the last copy".to_owned()));
             }
             match (fit(&checkpoint, is_rebuilt, &Tail::default()), &lost) {
-                (Fit::Yes, _) => {}
-                (Fit::StartingOver, _) => break Found::StartingOver,
-                (Fit::No(reason), None) => break Found::Loss(reason),
-                (Fit::No(reason), Some(lost)) => {
-                    break Found::Loss(format!("{lost}, and {reason}"));
+                (None, _) => {}
+                (Some(Gap::Loss(reason)), Some(lost)) => {
+                    break Err(Gap::Loss(format!("{lost}, and {reason}")));
                 }
+                (Some(gap), _) => break Err(gap),
             }
             checkpoint.marks.retain(&self.own.topics());
             let marks = &mut checkpoint.marks;
@@ -427,35 +360,35 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
                 self.context.status.error(&anyhow!(
                     "the source starts over, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
                 ));
-                break Found::StartingOver;
+                break Err(Gap::StartingOver);
             }
             for table in &checkpoint.unfinished {
                 if self.own.tables.contains_key(table) {
                     tail.positions.entry(table.clone()).or_default();
                 }
             }
-            if let Fit::No(reason) = fit(&checkpoint, is_rebuilt, &tail) {
-                break Found::Loss(reason);
+            if let Some(gap) = fit(&checkpoint, is_rebuilt, &tail) {
+                break Err(gap);
             }
-            if selection.is_some_and(|it| it != self.selection) {
+            if selection.is_some_and(|it| it != self.source.selection) {
                 self.renumbered = tail.positions.keys().cloned().collect();
             }
             self.tail = tail;
             self.tail
                 .copies
-                .extend(self.memory.copies.after(checkpoint.last_copy));
-            if is_rebuilt && self.memory.get().is_none() {
+                .extend(self.source.memory.copies.after(checkpoint.last_copy));
+            if is_rebuilt && self.generation().is_none() {
                 tracing::warn!(
                     "the broker was rebuilt from a backup; if a copy began after that backup, readers may have only a part of its table: request it again"
                 );
             }
-            break Found::Usable(checkpoint);
+            break Ok(checkpoint);
         };
         Ok((found, is_allowed, others))
     }
 
     async fn has_records(&mut self) -> Result<bool> {
-        for partition in self.own.partitions(&mut self.broker).await? {
+        for partition in self.broker.partitions_of(&self.own.topics()).await? {
             if self.broker.bounds(&partition).await?.end > 0 {
                 return Ok(true);
             }
@@ -495,14 +428,41 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         Ok(())
     }
 
-    /// The recipes of the checkpoint with which the source starts. `None` if it has run without any.
-    pub(crate) async fn recipes(&mut self, start: &Checkpoint<T>) -> Result<Option<Recipes>> {
+    /// A roster with the recipes of the checkpoint at which the source starts, but without states.
+    pub(crate) async fn roster(&mut self, start: &Checkpoint<T>) -> Result<Roster<'a>> {
+        let mut roster = Roster::new(self.context, self.source);
         // A source that starts over still has to report the tables that it does not copy.
-        let Some((newest, _)) = &self.saved else {
-            return Ok(Some(Recipes::new()));
-        };
-        let record = self.attached(start.recipes.or(newest.recipes)).await?;
-        Ok(self.recipes.load(record))
+        if let Some((newest, _)) = &self.saved {
+            roster.last_copy = newest.last_copy;
+            let record = self.attached(start.recipes.or(newest.recipes)).await?;
+            let recipes = self.recipes.load(record);
+            roster.is_upgraded = recipes.is_none();
+            roster.recipes = recipes.unwrap_or_default();
+        }
+        Ok(roster)
+    }
+
+    /// Plans the copies that what followed the checkpoint calls for. The first checkpoint must include them.
+    pub(crate) fn repair(&self, roster: &mut Roster<'_>, is_captured: impl Fn(&str) -> bool) {
+        for table in &self.renumbered {
+            roster.invalidate(
+                table,
+                "its changes were repeated while other tables were selected",
+            );
+        }
+        for table in &self.tail.copies {
+            if is_captured(table) && !roster.is_hidden(table) {
+                roster.request(table);
+            }
+        }
+    }
+
+    async fn attached(&mut self, offset: Option<u64>) -> Result<Option<MessageData>> {
+        let start = self.broker.bounds(&self.partition).await?.start;
+        match offset.filter(|offset| *offset >= start) {
+            Some(offset) => self.last_record(offset..offset + 1).await,
+            None => Ok(None),
+        }
     }
 
     /// The attachment of a checkpoint, unless it has none or the record was deleted.
@@ -512,14 +472,6 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
     ) -> Result<Option<A>> {
         let record = self.attached(checkpoint.attachment).await?;
         Ok(self.attachment.load(record))
-    }
-
-    async fn attached(&mut self, offset: Option<u64>) -> Result<Option<MessageData>> {
-        let start = self.broker.bounds(&self.partition).await?.start;
-        match offset.filter(|offset| *offset >= start) {
-            Some(offset) => self.last_record(offset..offset + 1).await,
-            None => Ok(None),
-        }
     }
 
     /// The tables for which the user has requested a copy since the last call. The next checkpoint must
@@ -536,18 +488,6 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         }
         self.requests_end = bounds.end;
         Ok(tables)
-    }
-
-    /// Call this when a copy is requested, and before its `truncate`. The next checkpoint must include it.
-    pub(crate) fn note_copy(&self, table: &str) {
-        let saved = self.saved.as_ref().and_then(|(saved, _)| saved.last_copy);
-        self.memory.copies.note(table, saved);
-    }
-
-    /// The tables whose copy must begin again, if they are still captured. The first checkpoint must
-    /// include them.
-    pub(crate) fn take_lost_copies(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.tail.copies)
     }
 
     async fn last_record(&mut self, offsets: Range<u64>) -> Result<Option<MessageData>> {
@@ -567,7 +507,7 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
     /// Whether records were published after the last checkpoint.
     pub(crate) fn is_behind(&self, publisher: &Publisher) -> bool {
         let saved = self.saved.as_ref().map(|(saved, _)| &saved.marks);
-        saved != publisher.marks()
+        saved != publisher.marks.as_ref()
     }
 
     /// Checks that the broker has every record so far. Then writes the checkpoint, unless it is
@@ -577,15 +517,14 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         checkpoint: &mut Checkpoint<T>,
         publisher: &mut Publisher,
     ) -> Result<bool> {
-        publisher.flush().await?;
         publisher.check(Check::Routine).await?;
-        let reader = (&mut self.broker, &*self.context.status);
-        self.watch
-            .read(reader, &self.own, publisher.take_shared())
-            .await?;
-        checkpoint.source = Some((self.selection, publisher.database.clone()));
-        checkpoint.marks = publisher.marks().cloned().unwrap_or_default();
-        checkpoint.last_copy = checkpoint.last_copy.max(self.memory.copies.last());
+        if let Some(shared) = publisher.marks.as_mut().map(Marks::take_shared) {
+            let (status, memory) = (&self.context.status, &self.source.memory);
+            overlap::watch(&mut self.broker, status, memory, &self.own, shared).await?;
+        }
+        checkpoint.source = Some((self.source.selection, publisher.database.clone()));
+        checkpoint.marks = publisher.marks.clone().unwrap_or_default();
+        checkpoint.last_copy = checkpoint.last_copy.max(self.source.memory.copies.last());
         let end = self.broker.bounds(&self.partition).await?.end;
         let last = self.saved.as_ref().filter(|(_, offset)| offset + 1 == end);
         for (attachment, reference) in [
@@ -597,11 +536,8 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
             };
             // If the saved checkpoint is no longer last, a restore may have removed the attachment.
             if offset.is_none() || last.is_none() {
-                let record = BatchRecord {
-                    key: Some(ATTACHMENT.into()),
-                    value: value.clone(),
-                };
-                *offset = Some(self.broker.publish(&self.partition, vec![record]).await?);
+                let record = batch(ATTACHMENT, value.clone());
+                *offset = Some(self.broker.publish(&self.partition, record).await?);
             }
             *reference = *offset;
         }
@@ -609,11 +545,8 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
         if !is_saved {
             // `end` alone would mark a copy request as done that arrived after the last check.
             checkpoint.requests_end = Some(self.requests_end.min(end));
-            let record = BatchRecord {
-                key: Some("checkpoint".into()),
-                value: serde_json::to_vec(checkpoint)?.into(),
-            };
-            let offset = self.broker.publish(&self.partition, vec![record]).await?;
+            let record = batch("checkpoint", serde_json::to_vec(checkpoint)?);
+            let offset = self.broker.publish(&self.partition, record).await?;
             // New records with an unchanged state are a partial transaction, which a retry repeats.
             if let Some((saved, _)) = &self.saved
                 && saved.marks != checkpoint.marks
@@ -626,17 +559,18 @@ impl<'a, T: Clone + PartialEq + Serialize + DeserializeOwned> Checkpoints<'a, T>
                 self.requests_end = offset + 1;
             }
         }
-        self.memory.set(checkpoint.generation);
+        *self.source.memory.generation.lock() = Some(checkpoint.generation);
         Ok(!is_saved)
     }
 
     /// Records that the source is starting over, before it changes anything in the database.
-    pub(crate) async fn abandon(&mut self, state: T, publisher: &mut Publisher) -> Result<()> {
+    pub(crate) async fn abandon(&mut self, publisher: &mut Publisher) -> Result<()> {
         let Some((saved, _)) = &self.saved else {
             return Ok(());
         };
-        let generation = self.memory.get().unwrap_or_default().max(saved.generation);
-        let mut checkpoint = Checkpoint::first(state, generation);
+        let generation = self.generation().unwrap_or_default().max(saved.generation);
+        let mut checkpoint = Checkpoint::first(generation);
+        checkpoint.recipes = saved.recipes;
         self.save(&mut checkpoint, publisher).await.map(drop)
     }
 }

@@ -4,34 +4,31 @@
 //! the `truncate`. Nothing in the database's log would cause that copy again.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use chrono::Utc;
 
+use crate::lock::Lock;
+
 /// When this process last planned or began a copy of each table, in microseconds.
 #[derive(Default)]
-pub(crate) struct CopyTimes(Mutex<BTreeMap<String, i64>>);
+pub(crate) struct CopyTimes(Lock<BTreeMap<String, i64>>);
 
 impl CopyTimes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The time is later than `saved` and all earlier ones, even if the clock has gone back.
     pub(crate) fn note(&self, table: &str, saved: Option<i64>) {
         let earliest = self.last().max(saved).unwrap_or(0) + 1;
-        self.lock().insert(
+        self.0.lock().insert(
             table.to_owned(),
             Utc::now().timestamp_micros().max(earliest),
         );
     }
 
     pub(crate) fn last(&self) -> Option<i64> {
-        self.lock().values().max().copied()
+        self.0.lock().values().max().copied()
     }
 
     pub(crate) fn after(&self, time: Option<i64>) -> Vec<String> {
-        let times = self.lock();
+        let times = self.0.lock();
         let later = times.iter().filter(|(_, at)| Some(**at) > time);
         later.map(|(table, _)| table.clone()).collect()
     }

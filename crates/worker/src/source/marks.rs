@@ -8,11 +8,10 @@
 //! which appends its records in order. So a check looks for the last record of every connection, and
 //! only then lets the newest one stand for all.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
-use anyhow::{Result, bail};
-use rivven_protocol::BatchRecord;
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::{Broker, Partition};
@@ -32,30 +31,11 @@ struct Mark {
 
 /// The broker has acknowledged a batch.
 pub(crate) struct Receipt {
-    partition: Partition,
-    connection: u64,
-    first: u64,
-    count: u64,
-    crc: u32,
-}
-
-impl Receipt {
-    pub(crate) fn new(
-        partition: &Partition,
-        connection: u64,
-        first: u64,
-        records: &[BatchRecord],
-    ) -> Self {
-        Self {
-            partition: partition.clone(),
-            connection,
-            first,
-            count: records.len() as u64,
-            crc: records
-                .last()
-                .map_or(0, |last| crc32fast::hash(&last.value)),
-        }
-    }
+    pub(crate) partition: Partition,
+    pub(crate) connection: u64,
+    pub(crate) offsets: Range<u64>,
+    /// The checksum of its last record.
+    pub(crate) crc: u32,
 }
 
 /// The records of a partition since its last check.
@@ -78,7 +58,7 @@ pub(crate) enum Check {
     Saved,
 }
 
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Marks {
     /// The source's last record in each partition, at the last check.
@@ -93,6 +73,13 @@ pub(crate) struct Marks {
     shared: HashMap<Partition, Range<u64>>,
 }
 
+/// The records of others are no reason for a checkpoint.
+impl PartialEq for Marks {
+    fn eq(&self, other: &Self) -> bool {
+        self.checked == other.checked && self.unchecked == other.unchecked
+    }
+}
+
 impl Marks {
     /// Records an acknowledged batch. Receipts of the same connection must be passed in order.
     pub(crate) fn note(&mut self, receipt: Receipt) {
@@ -100,14 +87,14 @@ impl Marks {
             .unchecked
             .entry(receipt.partition)
             .or_insert(Unchecked {
-                first: receipt.first,
+                first: receipt.offsets.start,
                 count: 0,
                 tails: BTreeMap::new(),
             });
-        unchecked.first = unchecked.first.min(receipt.first);
-        unchecked.count += receipt.count;
+        unchecked.first = unchecked.first.min(receipt.offsets.start);
+        unchecked.count += receipt.offsets.end - receipt.offsets.start;
         let tail = Mark {
-            offset: receipt.first + receipt.count - 1,
+            offset: receipt.offsets.end - 1,
             crc: receipt.crc,
         };
         let is_new = unchecked.tails.insert(receipt.connection, tail).is_none();
@@ -119,8 +106,11 @@ impl Marks {
         self.extra_tails
     }
 
+    /// Returns each offset only once.
     pub(crate) fn take_shared(&mut self) -> HashMap<Partition, Range<u64>> {
-        std::mem::take(&mut self.shared)
+        let shared = self.shared.clone();
+        self.shared.values_mut().for_each(|it| it.start = it.end);
+        shared
     }
 
     /// Where a partition ends if it has no records after the checked ones.
@@ -133,47 +123,32 @@ impl Marks {
         marks.get(&partition.index).copied()
     }
 
-    /// Fails if the broker has lost records. The source then restarts at an earlier checkpoint.
-    pub(crate) async fn check(&mut self, broker: &mut Broker, check: Check) -> Result<()> {
-        match self.find_loss(broker, check).await? {
-            Some(partition) => bail!(lost(&partition)),
-            None => Ok(()),
-        }
-    }
-
     /// Returns a partition that has lost records, if there is one. A later check finds it again.
     pub(crate) async fn find_loss(
         &mut self,
         broker: &mut Broker,
         check: Check,
     ) -> Result<Option<Partition>> {
-        let mut topics = BTreeMap::<String, BTreeSet<u32>>::new();
+        let mut missing: HashSet<_> = self.unchecked.keys().cloned().collect();
         for (topic, marks) in &self.checked {
-            topics.insert(topic.clone(), marks.keys().copied().collect());
+            missing.extend(marks.keys().map(|&index| Partition {
+                topic: topic.clone(),
+                index,
+            }));
         }
-        for Partition { topic, index } in self.unchecked.keys() {
-            topics.entry(topic.clone()).or_default().insert(*index);
-        }
-        for (topic, indexes) in topics {
-            let count = broker.partitions(&topic).await?.unwrap_or(0);
-            for index in indexes {
-                let partition = Partition {
-                    topic: topic.clone(),
-                    index,
-                };
-                if index >= count {
-                    return Ok(Some(partition));
-                }
+        let topics = missing.iter().map(|it| it.topic.clone()).collect();
+        for partition in broker.partitions_of(&topics).await? {
+            if missing.remove(&partition) {
                 let Some(last) = self.find_last(broker, &partition, check).await? else {
                     return Ok(Some(partition));
                 };
                 self.unchecked.remove(&partition);
                 let marks = self.checked.entry(partition.topic).or_default();
-                marks.insert(index, last);
+                marks.insert(partition.index, last);
             }
         }
         self.extra_tails = 0;
-        Ok(None)
+        Ok(missing.into_iter().min_by_key(Partition::to_string))
     }
 
     /// The source's last record in a partition, unless the broker has lost any.
@@ -201,8 +176,8 @@ impl Marks {
             let first = checked
                 .map(|mark| mark.offset + 1)
                 .or(unchecked.map(|it| it.first));
-            let offsets = first.unwrap_or(0).max(bounds.start)..bounds.end;
-            self.shared.insert(partition.clone(), offsets);
+            let shared = self.shared.entry(partition.clone()).or_default();
+            *shared = first.unwrap_or(0).max(bounds.start).max(shared.start)..bounds.end;
         }
         if check == Check::Routine && is_exact {
             if highest.offset + 1 == bounds.end {

@@ -1,8 +1,9 @@
 //! Connectors that write to topics.
 
 mod address;
+mod cdc;
 mod change;
-mod checkpoint;
+pub(crate) mod checkpoint;
 pub(crate) mod command;
 mod copy;
 mod datagen;
@@ -21,7 +22,6 @@ mod selection;
 mod table;
 mod table_state;
 mod tail;
-mod types;
 mod verdicts;
 mod watchdog;
 mod webhook;
@@ -54,8 +54,9 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
         mut config,
     } = parse(entry)?;
     check_topic_name(&topic)?;
+    let mut take = |name| config.as_object_mut()?.remove(name);
     // Every source has this setting.
-    let ordering = config.as_object_mut().and_then(|it| it.remove("ordering"));
+    let ordering = take("ordering");
     let mut target = Target {
         topic,
         config: topic_config,
@@ -63,10 +64,7 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
             .map_err(|_| anyhow::anyhow!("invalid setting ordering: expected partition or row"))?,
     };
     if connector.ends_with("-cdc") {
-        match config
-            .as_object_mut()
-            .and_then(|it| it.remove("pack_changes"))
-        {
+        match take("pack_changes") {
             Some(Value::Bool(true)) => target.ordering = Order::Packed,
             Some(Value::Bool(false)) | None => {}
             Some(_) => bail!("invalid setting pack_changes: expected true or false"),

@@ -1,13 +1,15 @@
 //! Notices that another database's source publishes a table of the same name to the same topic. Readers
 //! cannot tell the two apart, so the `truncate` of one would erase the rows of the other.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use anyhow::Result;
 
-use super::tail::{self, Own, Record};
+use super::cdc::Memory;
+use super::tail::{self, Own};
 use crate::broker::{Broker, Partition};
+use crate::change_record::Record;
 use crate::status::Status;
 
 /// How many records a new source reads at each end of a partition.
@@ -22,29 +24,25 @@ pub(crate) fn database_id(parts: [&str; 3], port: u16) -> String {
     format!("{:08x}", crc32fast::hash(text.as_bytes()))
 }
 
-fn describe(tables: &BTreeSet<String>) -> String {
-    let tables: Vec<_> = tables.iter().map(String::as_str).collect();
-    format!(
-        "records of {} come from another database or address",
-        tables.join(", ")
-    )
-}
-
-fn name(record: &Record, partition: &Partition) -> String {
-    format!("{} in the topic {}", record.stream, partition.topic)
+/// Takes the topic of each table.
+fn describe(topics: &BTreeMap<String, String>) -> Option<String> {
+    let name = |(table, topic)| format!("{table} in the topic {topic}");
+    let tables = topics.iter().map(name).collect::<Vec<_>>().join(", ");
+    (!topics.is_empty())
+        .then(|| format!("records of {tables} come from another database or address"))
 }
 
 /// Says why a new source must not begin, if the newest known record of a table is another database's.
 pub(crate) async fn search(broker: &mut Broker, own: &Own) -> Result<Option<String>> {
     let mut newest = BTreeMap::new();
-    for partition in own.partitions(broker).await? {
+    for partition in broker.partitions_of(&own.topics()).await? {
         let Range { start, end } = broker.bounds(&partition).await?;
         // Among packs, the second search reaches its limit before the newest ones.
         for count in [end, SEARCHED, SAMPLED] {
             let offsets = end.saturating_sub(count).max(start)..end;
             let visit = |record: Record, time| {
                 if record.metadata.database.is_some() && own.has(&record, &partition) {
-                    let known = newest.entry(name(&record, &partition)).or_default();
+                    let known = newest.entry(record.stream.clone()).or_default();
                     *known = (time, own.is_foreign(&record)).max(*known);
                 }
             };
@@ -53,48 +51,32 @@ pub(crate) async fn search(broker: &mut Broker, own: &Own) -> Result<Option<Stri
             }
         }
     }
-    newest.retain(|_, (_, is_foreign)| *is_foreign);
-    let tables: BTreeSet<_> = newest.into_keys().collect();
-    Ok((!tables.is_empty()).then(|| {
-        format!(
-            "{}, and a copy would erase them; {REMEDY}",
-            describe(&tables)
-        )
-    }))
+    let mut topics = own.tables.clone();
+    topics.retain(|table, _| matches!(newest.get(table), Some((_, true))));
+    Ok(describe(&topics).map(|it| format!("{it}, and a copy would erase them; {REMEDY}")))
 }
 
-/// Samples what others publish to the partitions of a running source.
-#[derive(Default)]
-pub(crate) struct Watch {
-    /// Where each partition ended when it was last read.
-    ends: HashMap<Partition, u64>,
-    tables: BTreeSet<String>,
-}
-
-impl Watch {
-    pub(crate) async fn read(
-        &mut self,
-        (broker, status): (&mut Broker, &Status),
-        own: &Own,
-        shared: HashMap<Partition, Range<u64>>,
-    ) -> Result<()> {
-        for (partition, Range { start, end }) in shared {
-            let read = self.ends.insert(partition.clone(), end).unwrap_or(0);
-            let offsets = end.saturating_sub(SAMPLED).max(start).max(read)..end;
-            let visit = |record: Record, _| {
-                if own.has(&record, &partition) && own.is_foreign(&record) {
-                    self.tables.insert(name(&record, &partition));
-                }
-            };
-            tail::scan(broker, &partition, offsets, SAMPLED, visit).await?;
-        }
-        if !self.tables.is_empty() {
-            let tables = describe(&self.tables);
-            let message = format!(
-                "some {tables}, so readers get wrong rows: {REMEDY}, and copy the tables again"
-            );
-            status.set_warning("TablesOverlap", Some(&message));
-        }
-        Ok(())
+/// Samples what others have published to the partitions of a running source, at the offsets `shared`.
+pub(crate) async fn watch(
+    broker: &mut Broker,
+    status: &Status,
+    memory: &Memory,
+    own: &Own,
+    shared: HashMap<Partition, Range<u64>>,
+) -> Result<()> {
+    for (partition, Range { start, end }) in shared {
+        let offsets = end.saturating_sub(SAMPLED).max(start)..end;
+        let visit = |record: Record, _| {
+            if own.has(&record, &partition) && own.is_foreign(&record) {
+                let topic = partition.topic.clone();
+                memory.overlapping.lock().insert(record.stream, topic);
+            }
+        };
+        tail::scan(broker, &partition, offsets, SAMPLED, visit).await?;
     }
+    let message = describe(&memory.overlapping.lock()).map(|tables| {
+        format!("some {tables}, so readers get wrong rows: {REMEDY}, and copy the tables again")
+    });
+    status.set_warning("TablesOverlap", message.as_deref());
+    Ok(())
 }

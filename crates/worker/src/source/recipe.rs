@@ -13,22 +13,13 @@ pub(crate) type Recipes = BTreeMap<String, Recipe>;
 pub(crate) struct Recipe {
     pub(crate) topic: String,
     pub(crate) rule: Rule,
-    has_types: bool,
+    pub(crate) has_types: bool,
     /// The settings have stopped selecting the table, so its records lack the changes since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deselected: bool,
 }
 
 impl Recipe {
-    pub(crate) fn new(rule: &Rule, topic: String, has_types: bool) -> Self {
-        Self {
-            topic,
-            rule: rule.clone(),
-            has_types,
-            is_deselected: false,
-        }
-    }
-
     /// Why the records that `old` has made of a table with `columns` are not the ones that this makes.
     /// It compares effects, so that writing the same selection in another way causes no copy.
     pub(crate) fn difference(&self, old: &Self, columns: &[String]) -> Option<String> {

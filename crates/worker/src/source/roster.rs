@@ -1,21 +1,22 @@
 //! The tables of a CDC source: it applies events to their [states](TableState), and reports and stores these.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use anyhow::{Result, anyhow, ensure};
 use chrono::Utc;
 use serde::{Deserialize, Serialize};
 
+use super::cdc::Cdc;
 use super::command;
 use super::recipe::{Recipe, Recipes};
 use super::selection::{Rule, SnapshotMode};
-use super::table_state::{Doubt, Event, Pending, Repair, TableState};
-use super::verdicts::{Verdict, Verdicts};
+use super::table_state::{Attempt, Doubt, Event, Pending, Repair, TableState};
+use super::verdicts::Verdict;
 use crate::connector::Context;
 use crate::error::{OfTable, permanent};
 use crate::status::{CopyProgress, StaleTable};
 
-pub(crate) const RENUMBERED: &str = "its changes were repeated while other tables were selected";
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
 
 /// What keeps tables from being captured, by their `stream` names.
@@ -43,41 +44,31 @@ impl Stored {
     }
 }
 
-/// The source's settings `snapshot.mode` and `skip_failing_tables`.
-#[derive(Clone, Copy)]
-pub(crate) struct Policy {
-    pub(crate) mode: SnapshotMode,
-    pub(crate) skips: bool,
-}
-
 pub(crate) struct Roster<'a> {
     context: &'a Context,
-    verdicts: &'a Verdicts,
-    policy: Policy,
+    source: &'a Cdc,
     states: BTreeMap<String, TableState>,
     /// The tables in [`TableState::Copying`], for which the stream looks after every change.
     copying: BTreeSet<String>,
     pub(crate) recipes: Recipes,
     /// The checkpoint is from a worker version without recipes, which may have captured any table.
-    is_upgraded: bool,
+    pub(super) is_upgraded: bool,
+    /// The time of the last copy that the newest checkpoint includes.
+    pub(super) last_copy: Option<i64>,
     /// Tables whose rows that a copy has read are obsolete. The copier clears this set.
     pub(crate) restarted: BTreeSet<String>,
 }
 
 impl<'a> Roster<'a> {
-    pub(crate) fn new(
-        (context, verdicts): (&'a Context, &'a Verdicts),
-        policy: Policy,
-        recipes: Option<Recipes>,
-    ) -> Self {
+    pub(crate) fn new(context: &'a Context, source: &'a Cdc) -> Self {
         Self {
             context,
-            verdicts,
-            policy,
+            source,
             states: BTreeMap::new(),
             copying: BTreeSet::new(),
-            is_upgraded: recipes.is_none(),
-            recipes: recipes.unwrap_or_default(),
+            is_upgraded: false,
+            last_copy: None,
+            recipes: Recipes::new(),
             restarted: BTreeSet::new(),
         }
     }
@@ -88,14 +79,14 @@ impl<'a> Roster<'a> {
         }
         for (table, copy) in stored.pending {
             let is_copied = self.state(&table).is_copied();
-            let state = TableState::Copying {
+            let attempt = Attempt {
                 copy,
                 doubt: None,
                 is_copied,
             };
             let state = match stored.failures.remove(&table) {
-                Some(cause) => state.next(Event::CopyFailed(cause), false),
-                None => state,
+                Some(cause) => TableState::CopyFailed(attempt, cause),
+                None => TableState::Copying(attempt),
             };
             self.set(&table, state);
         }
@@ -144,7 +135,7 @@ impl<'a> Roster<'a> {
     /// The progress of a copy, which the copier advances.
     pub(crate) fn copy_mut(&mut self, table: &str) -> Option<&mut Pending> {
         match self.states.get_mut(table)? {
-            TableState::Copying { copy, .. } => Some(copy),
+            TableState::Copying(attempt) => Some(&mut attempt.copy),
             _ => None,
         }
     }
@@ -154,7 +145,7 @@ impl<'a> Roster<'a> {
     }
 
     pub(crate) fn may_copy(&self) -> bool {
-        self.policy.mode != SnapshotMode::Never
+        self.source.mode != SnapshotMode::Never
     }
 
     /// Whether readers must wait for the table's first copy.
@@ -165,7 +156,7 @@ impl<'a> Roster<'a> {
     }
 
     fn set(&mut self, table: &str, state: TableState) {
-        if matches!(state, TableState::Copying { .. }) {
+        if matches!(state, TableState::Copying(_)) {
             self.copying.insert(table.to_owned());
         } else {
             self.copying.remove(table);
@@ -195,7 +186,7 @@ impl<'a> Roster<'a> {
             self.restarted.insert(table.to_owned());
         }
         if cause.is_some() || matches!(event, Event::Doubted(_)) {
-            self.verdicts.note_doubt(table);
+            self.source.memory.verdicts.note_doubt(table);
         }
         match (cause.filter(|_| new.copy().is_some()), &event) {
             (Some(_), Event::Unblocked) => tracing::info!("{table} can be captured, and is copied"),
@@ -230,34 +221,77 @@ impl<'a> Roster<'a> {
         self.apply(table, Event::Doubted(Doubt { cause, repair }));
     }
 
-    /// Lists a table without an error, because its records are right.
+    /// Lists a forgotten table without an error, because its records are right.
     pub(crate) fn list(&mut self, table: &str, cause: &str) {
         let doubt = Doubt {
             cause: cause.to_owned(),
             repair: Repair::OnRequest,
         };
-        self.set(
-            table,
-            self.state(table)
-                .clone()
-                .next(Event::Doubted(doubt), self.may_copy()),
-        );
+        self.set(table, TableState::Uncopied.with_doubt(Some(doubt)));
     }
 
-    /// Call this once in a process, before all other events.
-    pub(crate) fn start(&mut self) {
-        for table in self.names(|state| state.copy().is_some()) {
+    /// Fails unless the source may skip the changes of the `unfit` tables, which it could not publish.
+    pub(crate) fn start(&mut self, mut unfit: Problems) -> Result<()> {
+        unfit.retain(|table, _| !self.may_skip(table));
+        ensure!(unfit.is_empty(), "{}, {SKIP}", describe(&unfit));
+        for table in self.names(|state| state.copy().is_some() && self.is_first_attempt()) {
             self.apply(&table, Event::Started);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_first_attempt(&self) -> bool {
+        !self.source.memory.has_started.load(Ordering::Relaxed)
+    }
+
+    /// Plans the copy of a table that is captured at the start. A source that `is_new` has published nothing.
+    pub(crate) fn plan(&mut self, table: &str, is_new: bool) {
+        if self.source.mode == SnapshotMode::Always && self.is_first_attempt() && !is_new {
+            self.invalidate(table, "the snapshot mode is always");
+        }
+        self.apply(table, Event::Found);
+        self.set_clean(table, is_new);
+    }
+
+    /// Sets whether the table's copy can do without a `truncate`.
+    pub(crate) fn set_clean(&mut self, table: &str, is_clean: bool) {
+        if let Some(copy) = self.copy_mut(table) {
+            copy.is_clean = is_clean;
+        }
+    }
+
+    pub(crate) fn request(&mut self, table: &str) {
+        self.apply(table, Event::Requested);
+        self.note_copy(table);
+    }
+
+    /// Call this before the `truncate` of a copy. The next checkpoint must include that copy.
+    pub(crate) fn note_copy(&self, table: &str) {
+        self.source.memory.copies.note(table, self.last_copy);
+        self.source.memory.overlapping.lock().remove(table);
+    }
+
+    /// Notes that a name no longer refers to the rows of an excluded table.
+    pub(crate) fn reveal(&mut self, table: &str) {
+        if self.is_hidden(table) {
+            self.forget(table);
         }
     }
 
     /// Captures a table with these settings. `columns` are those that it has now.
-    pub(crate) fn capture(&mut self, table: &str, recipe: Recipe, columns: &[String]) {
+    pub(crate) fn capture(&mut self, rule: &Rule, topic: String, columns: &[String]) {
+        let table = &rule.name();
+        let recipe = Recipe {
+            topic,
+            rule: rule.clone(),
+            has_types: self.source.include_types,
+            is_deselected: false,
+        };
         let old = self.recipes.get(table);
         if let Some(cause) = old.and_then(|old| recipe.difference(old, columns)) {
             self.invalidate(table, &cause);
         }
-        self.recipes.insert(table.to_owned(), recipe);
+        self.recipes.insert(table.clone(), recipe);
     }
 
     /// Forgets the state of the tables that the settings no longer select, and keeps their recipes.
@@ -304,16 +338,9 @@ impl<'a> Roster<'a> {
     /// Whether the user has agreed that changes of this table are lost, or no reader has got any.
     fn may_skip(&self, table: &str) -> bool {
         let is_captured = self.recipes.get(table).is_some_and(|it| !it.is_deselected);
-        self.policy.skips
+        self.source.skip_failing_tables
             || self.is_hidden(table)
             || !(is_captured || self.is_upgraded || self.state(table).is_copied())
-    }
-
-    /// Fails unless the source may skip the changes of these tables, which it could not publish.
-    pub(crate) fn require(&self, mut unfit: Problems) -> Result<()> {
-        unfit.retain(|table, _| !self.may_skip(table));
-        ensure!(unfit.is_empty(), "{}, {SKIP}", describe(&unfit));
-        Ok(())
     }
 
     /// Handles the error of one change. Returns it unless the source may go on without that change.
@@ -339,7 +366,7 @@ impl<'a> Roster<'a> {
                 && state.copy().is_none()
                 && state.blocker().is_none()
         };
-        for (table, verdict) in self.verdicts.take(is_open) {
+        for (table, verdict) in self.source.memory.verdicts.take(is_open) {
             let repair = self.state(&table).doubt().map(|doubt| doubt.repair);
             match verdict {
                 Verdict::Equal if repair.is_some() => {
@@ -365,19 +392,22 @@ impl<'a> Roster<'a> {
         stale
     }
 
-    /// The entry in the status while `table` is copied.
-    pub(crate) fn progress(&self, table: &str) -> Option<CopyProgress> {
-        let copy = self.state(table).copy();
-        Some(CopyProgress {
-            table: table.to_owned(),
-            rows: copy.filter(|_| self.copying.contains(table))?.rows,
-            estimated_rows: None,
+    /// Brings the status up to date. The arguments are about the copy that the source works on.
+    pub(crate) fn report(
+        &self,
+        table: Option<&String>,
+        estimated_rows: Option<u64>,
+        waiting_for: Option<String>,
+    ) {
+        let mut report = self.context.status.lock();
+        let table = table.filter(|it| self.copying.contains(*it));
+        report.copy = table.map(|table| CopyProgress {
+            table: table.clone(),
+            rows: self.state(table).copy().map_or(0, |copy| copy.rows),
+            estimated_rows,
             tables_left: self.copying.len(),
-            waiting_for: None,
-        })
-    }
-
-    pub(crate) fn stale_tables(&self) -> Vec<StaleTable> {
+            waiting_for,
+        });
         let entry = |(table, state): (&String, &TableState)| {
             let cause = state.report()?;
             Some(StaleTable {
@@ -385,7 +415,7 @@ impl<'a> Roster<'a> {
                 cause,
             })
         };
-        self.states.iter().filter_map(entry).collect()
+        report.stale_tables = self.states.iter().filter_map(entry).collect();
     }
 }
 

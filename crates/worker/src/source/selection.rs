@@ -183,6 +183,7 @@ pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Re
     Ok(rules)
 }
 
+#[derive(Default)]
 pub(crate) struct Selection {
     /// Empty selects every table.
     pub(crate) rules: Vec<Rule>,

@@ -6,9 +6,9 @@ use serde::{Serialize, Serializer};
 
 pub(crate) use super::change::{Cell, Change, Row};
 use super::event::{CopyId, Event, Origin, Pass};
-use super::publisher::{Encoder, Order, Publisher, Route};
+use super::publisher::{Order, Publisher, Route};
 use super::selection::{Rule, Visibility};
-use super::types::ColumnType;
+use crate::column_type::ColumnType;
 use crate::error::table_error;
 
 /// The published values of a row, by the name of their column.
@@ -56,6 +56,7 @@ struct Column {
     is_key: bool,
 }
 
+#[derive(Default)]
 pub(crate) struct Table {
     name: String,
     topic: String,
@@ -102,10 +103,7 @@ impl Table {
         Self {
             name,
             topic,
-            columns: Vec::new(),
-            by_name: Vec::new(),
-            types: None,
-            misfit: None,
+            ..Self::default()
         }
     }
 
@@ -215,11 +213,7 @@ impl Table {
         origin: &mut Origin,
         publisher: &mut Publisher,
     ) -> Result<()> {
-        let encoded = self.encode(
-            change,
-            origin,
-            (&mut publisher.encoder, &publisher.database),
-        );
+        let encoded = self.encode(change, origin, publisher);
         // Also for a change that is skipped, because another run may publish it.
         origin.sequence += 1;
         let (route, record) = encoded?;
@@ -228,8 +222,7 @@ impl Table {
             let has_key = self.columns.iter().any(|column| column.is_key);
             publisher.set_order(if has_key { Order::Row } else { Order::Any });
         } else {
-            publisher.set_order(publisher.ordering());
-            publisher.measure_lag_from(origin.timestamp);
+            publisher.follow_log(origin.timestamp);
         }
         publisher.push(&self.topic, route, record).await
     }
@@ -238,7 +231,7 @@ impl Table {
         &self,
         change: &Change<'_>,
         origin: &Origin,
-        (encoder, database): (&mut Encoder, &str),
+        publisher: &mut Publisher,
     ) -> Result<(Route, BatchRecord)> {
         let (kind, row, data) = match change {
             Change::Insert(row) => ("insert", Some(row), Data::Row(self.fields(row)?)),
@@ -263,7 +256,7 @@ impl Table {
             data,
             metadata: Metadata {
                 origin,
-                database,
+                database: &publisher.database,
                 unchanged,
                 columns: self.types.as_deref().filter(|_| has_columns),
             },
@@ -275,8 +268,8 @@ impl Table {
                 origin.position
             )
         };
-        let value = encoder.json(&event).map_err(too_large)?;
-        let key = row.map(|row| encoder.json(&(&self.name, self.key(row))));
+        let value = publisher.encoder.json(&event).map_err(too_large)?;
+        let key = row.map(|row| publisher.encoder.json(&(&self.name, self.key(row))));
         let key = key.transpose().map_err(too_large)?;
         let route = key.as_ref().map_or(Route::EveryPartition, |key| {
             Route::Hash(crc32fast::hash(key).into())

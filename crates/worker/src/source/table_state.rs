@@ -12,25 +12,23 @@ pub(crate) enum TableState {
     #[default]
     Uncopied,
     InSync,
-    /// `doubt` is what this copy may not repair.
-    Copying {
-        copy: Pending,
-        doubt: Option<Doubt>,
-        is_copied: bool,
-    },
+    Copying(Attempt),
     /// The copy has met a row that it cannot publish. It waits for a person, so that it does not loop.
-    CopyFailed {
-        copy: Pending,
-        cause: String,
-        doubt: Option<Doubt>,
-        is_copied: bool,
-    },
+    CopyFailed(Attempt, String),
     Stale {
         doubt: Doubt,
         is_copied: bool,
     },
     /// An excluded table was renamed to it, so nothing of it is published.
     Hidden,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Attempt {
+    pub(crate) copy: Pending,
+    /// What this copy may not repair.
+    pub(crate) doubt: Option<Doubt>,
+    pub(crate) is_copied: bool,
 }
 
 /// Why the records of a table may differ from it.
@@ -159,50 +157,25 @@ impl TableState {
                 let state = state.next(Event::CopyCancelled, may_copy);
                 state.next(invalidated("its copy was not finished"), may_copy)
             }
-            (CopyFailed { copy, doubt, .. }, Event::Started) => Copying {
-                copy,
-                doubt,
-                is_copied,
-            },
-            (
-                Copying {
-                    mut copy,
-                    mut doubt,
-                    ..
-                },
-                Event::CopyBegan,
-            ) => {
-                let repaired = doubt.take_if(|it| it.repair != AfterCause);
-                copy.repairs = repaired.map(|it| it.cause).or(copy.repairs);
-                (copy.rows, copy.cursor) = (0, None);
-                Copying {
-                    copy,
-                    doubt,
-                    is_copied,
-                }
+            (CopyFailed(attempt, _), Event::Started) => Copying(attempt),
+            (Copying(mut attempt), Event::CopyBegan) => {
+                let repaired = attempt.doubt.take_if(|it| it.repair != AfterCause);
+                attempt.copy.repairs = repaired.map(|it| it.cause).or(attempt.copy.repairs);
+                (attempt.copy.rows, attempt.copy.cursor) = (0, None);
+                Copying(attempt)
             }
-            (Copying { mut doubt, .. }, Event::CopyEnded(next)) => {
+            (Copying(Attempt { mut doubt, .. }), Event::CopyEnded(next)) => {
                 if let (Some(Doubt { repair: At(at), .. }), Some(next)) = (&mut doubt, next) {
                     *at = next;
                 }
                 InSync.with_doubt(doubt)
             }
-            (
-                Copying {
-                    mut copy, doubt, ..
-                },
-                Event::CopyFailed(cause),
-            ) => {
-                copy.is_clean = false;
-                CopyFailed {
-                    copy,
-                    cause,
-                    doubt,
-                    is_copied,
-                }
+            (Copying(mut attempt), Event::CopyFailed(cause)) => {
+                attempt.copy.is_clean = false;
+                CopyFailed(attempt, cause)
             }
-            (Copying { doubt, .. } | CopyFailed { doubt, .. }, Event::CopyCancelled) => {
-                Uncopied.with_doubt(doubt)
+            (Copying(attempt) | CopyFailed(attempt, _), Event::CopyCancelled) => {
+                Uncopied.with_doubt(attempt.doubt)
             }
             (state, _) => state,
         }
@@ -211,7 +184,7 @@ impl TableState {
     /// Copies the table from its first row.
     fn restart(self, is_requested: bool) -> Self {
         let old = self.copy();
-        Self::Copying {
+        Self::Copying(Attempt {
             copy: Pending {
                 is_requested: is_requested || old.is_some_and(|it| it.is_requested),
                 repairs: self
@@ -222,13 +195,13 @@ impl TableState {
             },
             doubt: self.doubt().cloned(),
             is_copied: self.is_copied(),
-        }
+        })
     }
 
     pub(crate) fn with_doubt(mut self, new: Option<Doubt>) -> Self {
         let is_copied = self.is_copied();
         match (&mut self, new) {
-            (Self::Copying { doubt, .. } | Self::CopyFailed { doubt, .. }, new) => *doubt = new,
+            (Self::Copying(attempt) | Self::CopyFailed(attempt, _), new) => attempt.doubt = new,
             (Self::Hidden, _) => {}
             (_, Some(doubt)) => return Self::Stale { doubt, is_copied },
             (_, None) if is_copied => return Self::InSync,
@@ -241,30 +214,29 @@ impl TableState {
         match self {
             Self::InSync => true,
             Self::Uncopied | Self::Hidden => false,
-            Self::Copying { is_copied, .. }
-            | Self::CopyFailed { is_copied, .. }
-            | Self::Stale { is_copied, .. } => *is_copied,
+            Self::Copying(attempt) | Self::CopyFailed(attempt, _) => attempt.is_copied,
+            Self::Stale { is_copied, .. } => *is_copied,
         }
     }
 
     /// The copy that has not ended, even if it has failed.
     pub(crate) fn copy(&self) -> Option<&Pending> {
         match self {
-            Self::Copying { copy, .. } | Self::CopyFailed { copy, .. } => Some(copy),
+            Self::Copying(attempt) | Self::CopyFailed(attempt, _) => Some(&attempt.copy),
             _ => None,
         }
     }
 
     pub(crate) fn failure(&self) -> Option<&String> {
         match self {
-            Self::CopyFailed { cause, .. } => Some(cause),
+            Self::CopyFailed(_, cause) => Some(cause),
             _ => None,
         }
     }
 
     pub(crate) fn doubt(&self) -> Option<&Doubt> {
         match self {
-            Self::Copying { doubt, .. } | Self::CopyFailed { doubt, .. } => doubt.as_ref(),
+            Self::Copying(attempt) | Self::CopyFailed(attempt, _) => attempt.doubt.as_ref(),
             Self::Stale { doubt, .. } => Some(doubt),
             _ => None,
         }
@@ -288,7 +260,7 @@ impl TableState {
             });
         match self {
             Self::Hidden => Some(HIDDEN.to_owned()),
-            Self::CopyFailed { cause, .. } => Some(format!("its copy has failed, because {cause}")),
+            Self::CopyFailed(_, cause) => Some(format!("its copy has failed, because {cause}")),
             _ => doubt.or_else(|| self.copy()?.repairs.clone()),
         }
     }

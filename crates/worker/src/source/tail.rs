@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use anyhow::Result;
 use rivven_broker_client::Reader;
-use serde::Deserialize;
 
 use super::event::Generation;
 use super::marks::Marks;
 use crate::broker::{Broker, Partition};
+use crate::change_record::{Kind, Record};
 use crate::pack::unpack;
 
 /// Other producers of a topic must not delay the start of an idle source without limit.
@@ -40,36 +40,9 @@ pub(crate) struct Tail {
     pub(crate) generation: Generation,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Record {
-    event_type: String,
-    pub(crate) stream: String,
-    pub(crate) metadata: Metadata,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Metadata {
-    position: String,
-    #[serde(default)]
-    snapshot: bool,
-    /// Older worker versions wrote none.
-    pub(crate) database: Option<String>,
-}
-
 impl Own {
     pub(crate) fn topics(&self) -> BTreeSet<String> {
         self.tables.values().cloned().collect()
-    }
-
-    pub(crate) async fn partitions(&self, broker: &mut Broker) -> Result<Vec<Partition>> {
-        let mut partitions = Vec::new();
-        for topic in self.topics() {
-            for index in 0..broker.partitions(&topic).await?.unwrap_or(0) {
-                let topic = topic.clone();
-                partitions.push(Partition { topic, index });
-            }
-        }
-        Ok(partitions)
     }
 
     /// Whether the source publishes the record's table to this partition's topic.
@@ -115,7 +88,7 @@ impl Tail {
         saved_at: i64,
     ) -> Result<Self> {
         let mut tail = Self::default();
-        for partition in own.partitions(broker).await? {
+        for partition in broker.partitions_of(&own.topics()).await? {
             let (bounds, known) = (broker.bounds(&partition).await?, marks.end(&partition));
             let offsets = known.max(bounds.start)..bounds.end;
             let visit = |record: Record, time| {
@@ -135,7 +108,7 @@ impl Tail {
 
     fn add(&mut self, is_own_table: bool, record: Record) {
         let metadata = record.metadata;
-        if record.event_type == "truncate" && metadata.snapshot {
+        if record.kind == Kind::Truncate && metadata.snapshot {
             self.copies.insert(record.stream.clone());
         }
         if is_own_table {

@@ -1,8 +1,9 @@
 //! Passes the results of scheduled comparisons to the running source.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+
+use crate::lock::Lock;
 
 pub(crate) enum Verdict {
     Equal,
@@ -12,7 +13,7 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Default)]
-pub(crate) struct Verdicts(Mutex<BTreeMap<String, Entry>>);
+pub(crate) struct Verdicts(Lock<BTreeMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {
@@ -24,19 +25,19 @@ struct Entry {
 }
 
 impl Verdicts {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add(&self, table: &str, is_equal: bool, began: Instant) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = entries.entry(table.to_owned()).or_default();
         entry.verdict = Some((is_equal, began));
         entry.has_differed &= !is_equal;
     }
 
     pub(crate) fn note_doubt(&self, table: &str) {
-        self.lock().entry(table.to_owned()).or_default().doubted_at = Some(Instant::now());
+        self.0
+            .lock()
+            .entry(table.to_owned())
+            .or_default()
+            .doubted_at = Some(Instant::now());
     }
 
     /// Takes the new verdicts, and returns those that still hold for the tables that are `wanted`.
@@ -57,6 +58,6 @@ impl Verdicts {
             };
             Some((table.clone(), verdict))
         };
-        self.lock().iter_mut().filter_map(take).collect()
+        self.0.lock().iter_mut().filter_map(take).collect()
     }
 }

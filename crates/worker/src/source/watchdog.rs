@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Error, Result};
+use anyhow::{Context as _, Result};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::cdc::Cdc;
 use super::publisher::Order;
 use crate::connector::Context;
 use crate::database::Goal;
@@ -51,12 +52,6 @@ pub(crate) enum Obstacle {
     NoStream,
 }
 
-pub(crate) struct Watchdog<'a> {
-    context: &'a Context,
-    ordering: Order,
-    timeout: Duration,
-}
-
 #[derive(Default)]
 struct History {
     report: Report,
@@ -72,50 +67,36 @@ struct History {
 
 type Warning = (&'static str, String);
 
-impl<'a> Watchdog<'a> {
-    pub(crate) fn new(context: &'a Context, ordering: Order, connect_timeout_secs: u64) -> Self {
-        Self {
-            context,
-            ordering,
-            timeout: Duration::from_secs(connect_timeout_secs).max(INTERVAL),
-        }
-    }
-
-    /// Runs `work` until it ends, or until the source must [`Reconnect`], which `probe` can also decide.
-    pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
-        &self,
-        work: impl Future<Output = Result<T>>,
-        probe: impl Fn() -> P,
-    ) -> Result<T> {
-        let result = tokio::select! {
-            result = work => result,
-            error = Box::pin(self.watch(probe)) => Err(error),
-        };
-        self.warn(None);
-        result
-    }
-
-    async fn watch<P: Future<Output = Result<Observation>>>(&self, probe: impl Fn() -> P) -> Error {
+/// Runs `work` until it ends, or until the source must [`Reconnect`], which `probe` can also decide.
+pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
+    context: &Context,
+    source: &Cdc,
+    work: impl Future<Output = Result<T>>,
+    probe: impl Fn() -> P,
+) -> Result<T> {
+    let limit = Duration::from_secs(source.connect_timeout_secs).max(INTERVAL);
+    let watch = async {
         let (mut history, mut due) = (History::default(), Instant::now() + INTERVAL);
         loop {
             sleep_until(due).await;
             due = Instant::now() + INTERVAL;
-            let found = timeout(self.timeout, probe())
-                .await
-                .context("timed out")
-                .flatten();
-            match history.judge(found, self.context.status.report(), self.ordering) {
-                Ok(warning) => self.warn(warning.as_ref()),
-                Err(error) => return error,
-            }
+            let found = timeout(limit, probe()).await.context("timed out").flatten();
+            let warning = history.judge(found, context.status.report(), source.target.ordering)?;
+            warn(context, warning.as_ref());
         }
-    }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        error = Box::pin(watch) => error,
+    };
+    warn(context, None);
+    result
+}
 
-    fn warn(&self, warning: Option<&Warning>) {
-        for reason in [UNREACHABLE, STANDBY, STALLED, ORDERING] {
-            let message = warning.filter(|it| it.0 == reason).map(|it| it.1.as_str());
-            self.context.status.set_warning(reason, message);
-        }
+fn warn(context: &Context, warning: Option<&Warning>) {
+    for reason in [UNREACHABLE, STANDBY, STALLED, ORDERING] {
+        let message = warning.filter(|it| it.0 == reason).map(|it| it.1.as_str());
+        context.status.set_warning(reason, message);
     }
 }
 

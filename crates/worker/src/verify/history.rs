@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use super::record::{Kind, Row};
+use super::record::Row;
 use crate::broker::Partition;
+use crate::change_record::Kind;
 
 /// The number of records that [`Places`] remembers at most. They take 1 MiB.
 const REMEMBERED: u64 = 1 << 16;
@@ -19,7 +20,7 @@ struct Position {
 
 /// Sorts as the manual says: by position, and then by sequence.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place(Arc<Position>, u64);
+pub(crate) struct Place(Arc<Position>, i64);
 
 /// Makes places. Records that follow each other share their position, to save memory.
 #[derive(Default)]
@@ -32,7 +33,7 @@ pub(crate) struct Places {
 }
 
 impl Places {
-    pub(crate) fn make(&mut self, position: &str, sequence: u64) -> Place {
+    pub(crate) fn make(&mut self, position: &str, sequence: i64) -> Place {
         let last = self.last.take().filter(|last| *last.text == *position);
         let position = last.unwrap_or_else(|| {
             Arc::new(Position {

@@ -20,7 +20,6 @@ use self::pass::{Comparison, MEMORY_KIB, MIN_MEMORY_KIB};
 use self::running::RunningSource;
 pub(crate) use self::schedule::Schedule;
 use crate::connector::{Connector, Context};
-use crate::redact::Redactor;
 use crate::status::Verdict;
 
 /// The exit code if a table could not be compared.
@@ -46,12 +45,11 @@ pub(crate) async fn run(
     connector: &dyn Connector,
     options: &Options,
 ) -> Result<i32> {
-    let redactor = Redactor::new(&context.config.sources[&options.source]);
-    match compare(context, connector, options, &redactor).await {
+    match compare(context, connector, options).await {
         Ok(Verdict::Equal) => Ok(0),
         Ok(Verdict::Differs) => Ok(1),
         Ok(Verdict::Unknown) => Ok(UNKNOWN),
-        Err(error) => Err(anyhow!(redactor.whole(&error))),
+        Err(error) => Err(anyhow!(context.status.redactor.whole(&error))),
     }
 }
 
@@ -59,14 +57,14 @@ async fn compare(
     context: &Context,
     connector: &dyn Connector,
     options: &Options,
-    redactor: &Redactor,
 ) -> Result<Verdict> {
     let database = connector.followed_database()?;
+    let timeout = Duration::from_secs(options.timeout_secs);
     let comparison = Comparison {
         context,
         database,
-        source: RunningSource::new(context, database, Duration::from_secs(options.timeout_secs))?,
-        redactor,
+        source: RunningSource::new(&context.status, database, timeout)
+            .in_other_process(&context.config.settings.health)?,
         memory: usize::try_from(options.memory_kib)? << 10,
         is_paced: false,
     };
@@ -77,7 +75,7 @@ async fn compare(
     };
     match tables::compare(&comparison, options.tables.clone(), print).await {
         Err(error) if worst == Verdict::Differs => {
-            let message = redactor.whole(&error);
+            let message = context.status.redactor.whole(&error);
             println!("The other tables were not compared: {message}");
         }
         result => result?,

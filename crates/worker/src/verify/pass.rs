@@ -19,7 +19,6 @@ use super::silence::unless_silent;
 use super::topics::Topics;
 use crate::connector::Context;
 use crate::database::{Database, Snapshot};
-use crate::redact::Redactor;
 
 pub(super) const MEMORY_KIB: u32 = 32 << 10;
 pub(super) const MIN_MEMORY_KIB: u32 = 16;
@@ -34,7 +33,6 @@ pub(crate) struct Comparison<'a> {
     pub(crate) context: &'a Context,
     pub(crate) database: &'a dyn Database,
     pub(crate) source: RunningSource<'a>,
-    pub(crate) redactor: &'a Redactor,
     pub(crate) memory: usize,
     /// Whether tables and topics are read in short pieces, with pauses between them.
     pub(crate) is_paced: bool,
@@ -154,7 +152,7 @@ impl Pass<'_> {
         };
         let read = unless_silent(read, || rows.load(Relaxed)).await;
         let snapshot = read.unwrap_or_else(|error| {
-            outcome.interruption = Some(comparison.redactor.message(&error));
+            outcome.interruption = Some(comparison.context.status.redactor.message(&error));
             None
         });
         outcome.rows = rows.into_inner();

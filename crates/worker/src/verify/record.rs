@@ -1,14 +1,11 @@
-//! Reads the records of a CDC source, and reduces rows to hashes.
+//! Reduces the rows of records and of tables to hashes.
 
-use std::borrow::Cow;
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::RangeInclusive;
 
-use chrono::{DateTime, TimeDelta, Utc};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use chrono::{TimeDelta, Utc};
 
+use crate::change_record::{Fields, Kind, Record};
 use crate::database::Table;
 
 /// The number of a table, followed by 96 bits of the hash of a row's key.
@@ -28,44 +25,6 @@ pub(crate) fn keys_of(table: usize) -> RangeInclusive<Key> {
     first..=first + ((1 << HASH_BITS) - 1)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
-    Insert,
-    Update,
-    Delete,
-    Truncate,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Record<'a> {
-    #[serde(rename = "event_type")]
-    pub(crate) kind: Kind,
-    #[serde(borrow)]
-    pub(crate) stream: Cow<'a, str>,
-    timestamp: DateTime<Utc>,
-    #[serde(borrow)]
-    data: &'a RawValue,
-    #[serde(borrow)]
-    pub(crate) metadata: Metadata<'a>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Metadata<'a> {
-    #[serde(borrow)]
-    pub(crate) position: Cow<'a, str>,
-    pub(crate) sequence: u64,
-    transaction_id: Option<String>,
-}
-
-type Fields = HashMap<String, Option<String>>;
-
-#[derive(Deserialize)]
-struct Update {
-    before: Option<Fields>,
-    after: Fields,
-}
-
 /// The values of the visible columns, and then NULL for each masked column that has its mask.
 pub(crate) struct Row {
     /// A column that the record lacks reads as NULL.
@@ -76,7 +35,7 @@ pub(crate) struct Row {
 impl Record<'_> {
     /// Transaction IDs wrap around, and every read sees an old transaction anyway.
     pub(crate) fn recent_transaction(&self) -> Option<u32> {
-        let is_recent = Utc::now() - self.timestamp < TimeDelta::days(1);
+        let is_recent = Utc::now() - self.timestamp? < TimeDelta::days(1);
         let id = self.metadata.transaction_id.as_ref();
         id.filter(|_| is_recent)?.parse().ok()
     }
@@ -98,14 +57,10 @@ impl Record<'_> {
             let (values, has) = visible.chain(masked).map(cell).unzip();
             Row { values, has }
         };
-        let fields = || serde_json::from_str(self.data.get()).ok();
+        let (before, fields) = self.fields()?;
         Some(match self.kind {
-            Kind::Insert => (None, Some(row(fields()?))),
-            Kind::Delete => (Some(row(fields()?)), None),
-            Kind::Update => {
-                let Update { before, after } = serde_json::from_str(self.data.get()).ok()?;
-                (before.map(row), Some(row(after)))
-            }
+            Kind::Insert | Kind::Update => (before.map(row), Some(row(fields))),
+            Kind::Delete => (Some(row(fields)), None),
             Kind::Truncate => (None, None),
         })
     }

@@ -6,9 +6,10 @@ use anyhow::Result;
 use rivven_protocol::MessageData;
 
 use super::history::{History, Places, raise};
-use super::record::{Key, Kind, Record, Row, Subject, keys_of};
+use super::record::{Key, Row, Subject, keys_of};
 use super::rows::{Effect, Origin, Rows};
 use crate::broker::Partition;
+use crate::change_record::{Kind, Record};
 
 pub(crate) struct Replay<'a> {
     subjects: &'a [Subject],

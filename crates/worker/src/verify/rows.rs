@@ -216,7 +216,7 @@ fn within<T: Default>(keys: &RangeInclusive<Key>) -> Range<(Key, T)> {
 fn sees(snapshot: Option<&Snapshot>, transaction: Option<u32>) -> bool {
     snapshot
         .zip(transaction)
-        .is_none_or(|(snapshot, transaction)| snapshot.sees(transaction))
+        .is_none_or(|(sees, transaction)| sees(transaction))
 }
 
 fn with_carried(carried: &BTreeMap<(Key, usize), (Place, u64)>, key: Key, digest: u64) -> u64 {

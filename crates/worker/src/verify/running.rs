@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 
 use super::silence::unless_silent;
-use crate::connector::Context;
+use crate::config::Listener;
 use crate::database::Database;
-use crate::status::Status;
+use crate::status::{CopyProgress, Report, State, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,48 +21,25 @@ struct Health {
     sources: Vec<Report>,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Report {
-    name: String,
-    status: String,
-    last_error: Option<String>,
-    log_position: Option<String>,
-    copy: Option<Copy>,
-    #[serde(default)]
-    pub(crate) stale_tables: Vec<Stale>,
-}
-
-#[derive(Deserialize)]
-struct Copy {
-    table: String,
-    rows: u64,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Stale {
-    pub(crate) table: String,
-    pub(crate) cause: String,
-}
-
-enum Worker<'a> {
-    ThisProcess(&'a Status),
-    At(SocketAddr, reqwest::Client),
-}
-
 pub(crate) struct RunningSource<'a> {
-    name: &'a str,
+    status: &'a Status,
     database: &'a dyn Database,
-    worker: Worker<'a>,
+    /// Where the source runs, unless that is this process.
+    remote: Option<(SocketAddr, reqwest::Client)>,
     timeout: Duration,
 }
 
 impl<'a> RunningSource<'a> {
-    pub(crate) fn new(
-        context: &'a Context,
-        database: &'a dyn Database,
-        timeout: Duration,
-    ) -> Result<Self> {
-        let health = &context.config.settings.health;
+    pub(crate) fn new(status: &'a Status, database: &'a dyn Database, timeout: Duration) -> Self {
+        Self {
+            status,
+            database,
+            remote: None,
+            timeout,
+        }
+    }
+
+    pub(crate) fn in_other_process(mut self, health: &Listener) -> Result<Self> {
         ensure!(
             health.enabled,
             "verify asks the running worker how far the source has come: set settings.health.enabled"
@@ -70,28 +47,9 @@ impl<'a> RunningSource<'a> {
         let host = health.address.filter(|host| !host.is_unspecified());
         let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into());
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
-        Ok(Self {
-            name: &context.status.name,
-            database,
-            worker: Worker::At(
-                SocketAddr::new(host, health.port.unwrap_or(8080)),
-                client.timeout(REQUEST_TIMEOUT).build()?,
-            ),
-            timeout,
-        })
-    }
-
-    pub(crate) fn in_this_process(
-        status: &'a Status,
-        database: &'a dyn Database,
-        timeout: Duration,
-    ) -> Self {
-        Self {
-            name: &status.name,
-            database,
-            worker: Worker::ThisProcess(status),
-            timeout,
-        }
+        let address = SocketAddr::new(host, health.port.unwrap_or(8080));
+        self.remote = Some((address, client.timeout(REQUEST_TIMEOUT).build()?));
+        Ok(self)
     }
 
     /// Waits until the topics have every commit that a query has seen so far, and no copy is pending.
@@ -101,7 +59,7 @@ impl<'a> RunningSource<'a> {
         loop {
             let obstacle = match self.report().await {
                 Ok(report) => {
-                    ensure!(report.status != "failed", report.obstacle());
+                    ensure!(report.status != State::Failed, report.obstacle());
                     let position = report.log_position.as_deref();
                     if report.copy.is_none() && position.is_some_and(&is_reached) {
                         return Ok(report);
@@ -112,19 +70,17 @@ impl<'a> RunningSource<'a> {
             };
             ensure!(started.elapsed() < self.timeout, obstacle);
             if started.elapsed() > LONG_WAIT && !std::mem::replace(&mut is_logged, true) {
-                tracing::info!("waiting for the source {}", self.name);
+                tracing::info!("waiting for the source {}", self.status.name);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn report(&self) -> Result<Report> {
-        let (name, address, client) = match &self.worker {
-            Worker::At(address, client) => (self.name, address, client),
-            Worker::ThisProcess(status) => {
-                return Ok(Report::deserialize(serde_json::to_value(status.report())?)?);
-            }
+        let Some((address, client)) = &self.remote else {
+            return Ok(self.status.report());
         };
+        let name = self.status.name.as_str();
         let request = async {
             let response = client.get(format!("http://{address}/health")).send();
             let health: Health = serde_json::from_slice(&response.await?.bytes().await?)?;
@@ -142,12 +98,12 @@ impl Report {
     fn obstacle(&self) -> String {
         const WAIT: &str = "run verify again later, or raise --timeout-secs";
         const BEHIND: &str = "the source has not reached the end of the database's log";
-        match (self.status.as_str(), &self.copy) {
+        match (<&str>::from(self.status), &self.copy) {
             (state @ ("unhealthy" | "failed"), _) => {
                 let error = self.last_error.as_deref().unwrap_or("see the worker's log");
                 format!("{BEHIND}, because its state is {state}: {error}")
             }
-            (_, Some(Copy { table, rows })) => {
+            (_, Some(CopyProgress { table, rows, .. })) => {
                 format!("a copy of {table} is still running ({rows} rows so far): {WAIT}")
             }
             (state, None) => format!("{BEHIND}, and its state is {state}: {WAIT}"),

@@ -72,16 +72,15 @@ impl Schedule {
 
     async fn run(&self, connector: &dyn Connector, context: &Context) -> Result<()> {
         let (status, database) = (&*context.status, connector.followed_database()?);
-        let redactor = || Redactor::new(&context.config.sources[&status.name]);
+        let redactor = Redactor::new(&context.config.sources[&status.name]);
         let comparison = Comparison {
             // With the source's status, a failed read of a topic would make the source unhealthy.
             context: &Context {
-                status: Arc::new(Status::new(Role::Source, &status.name, redactor())),
+                status: Arc::new(Status::new(Role::Source, &status.name, redactor)),
                 ..context.clone()
             },
             database,
-            source: RunningSource::in_this_process(status, database, CATCH_UP_TIMEOUT),
-            redactor: &redactor(),
+            source: RunningSource::new(status, database, CATCH_UP_TIMEOUT),
             memory: usize::try_from(self.memory_kib.unwrap_or(MEMORY_KIB))? << 10,
             is_paced: true,
         };
@@ -145,7 +144,7 @@ impl Findings {
         let result = result.unwrap_or_else(|_| Err(anyhow!("it panicked: report this bug")));
         self.has_failed = result.is_err();
         if let Err(error) = result {
-            let message = comparison.redactor.whole(&error);
+            let message = status.redactor.whole(&error);
             tracing::warn!("source {source}: verify failed: {message}");
         }
     }

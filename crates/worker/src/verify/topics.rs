@@ -37,12 +37,8 @@ impl Topics {
         &mut self,
         mut visit: impl FnMut(&Partition, &MessageData) -> Result<()>,
     ) -> Result<()> {
-        for topic in self.names.clone() {
-            for index in 0..self.broker.partitions(&topic).await?.unwrap_or(0) {
-                let topic = topic.clone();
-                self.read_partition(Partition { topic, index }, &mut visit)
-                    .await?;
-            }
+        for partition in self.broker.partitions_of(&self.names).await? {
+            self.read_partition(partition, &mut visit).await?;
         }
         Ok(())
     }

@@ -324,6 +324,11 @@ async fn overlap(case: Case<'_>) {
     assert_eq!(case.truncates("t").await, 1);
     assert!(warns(&first, "TablesOverlap").await.contains(&held));
     assert!(second.reports("in", |_| true).await["warnings"].is_null());
+
+    // The user does what the warning says, without a restart of this worker.
+    drop(second);
+    assert_eq!(first.exec(&["copy", "in", &case.stream("t")]).await.0, 0);
+    first.reports("in", |it| it["warnings"].is_null()).await;
 }
 
 async fn mistakes(case: Case<'_>) {

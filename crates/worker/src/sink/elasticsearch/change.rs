@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use super::stamps::{STAMP, Stamp};
+use crate::change_record::Kind;
 use crate::sink::envelope;
 
 /// Elasticsearch's limit for an ID. It also limits the text that a stamp copies from a record.
@@ -41,15 +42,6 @@ struct Event<'a> {
     #[serde(borrow)]
     data: &'a RawValue,
     metadata: Metadata,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Insert,
-    Update,
-    Delete,
-    Truncate,
 }
 
 #[derive(Deserialize)]

@@ -24,7 +24,7 @@ use self::cluster::Cluster;
 use self::index::Template;
 use self::log::Log;
 use self::table::Tables;
-use super::destination::{Batch, Batching, Destination, Rejection};
+use super::destination::{Batch, Batching, Destination};
 use crate::config::number;
 use crate::http::{self, Auth, Headers};
 use crate::tls::Tls;
@@ -125,7 +125,7 @@ impl Destination for Elasticsearch {
         self.batching
     }
 
-    async fn write(&self, batch: Arc<Batch>) -> Result<Vec<Rejection>> {
+    async fn write(&self, batch: Arc<Batch>) -> Result<()> {
         let (cluster, index) = (&self.cluster, &self.index);
         while let Some(records) = batch.next_request() {
             match &self.writer {
@@ -133,7 +133,7 @@ impl Destination for Elasticsearch {
                 Writer::Tables(tables) => tables.write(cluster, index, &batch, &records).await?,
             }
         }
-        Ok(batch.rejections())
+        Ok(())
     }
 
     async fn probe(

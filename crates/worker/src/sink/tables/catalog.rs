@@ -1,7 +1,7 @@
 //! What a sink remembers about its tables. All writes of an index pass here, one at a time for each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,6 +15,7 @@ use super::paths::Place;
 use super::schema::TextType;
 use super::table::Table;
 use super::uploads::Uploads;
+use crate::lock::Lock;
 use crate::status::{StaleTable, Status};
 
 struct Known {
@@ -33,7 +34,7 @@ pub(super) struct Catalog {
     /// The address of the bucket for DuckDB.
     url: String,
     text_types: BTreeSet<TextType>,
-    tables: Mutex<BTreeMap<Path, Known>>,
+    tables: Lock<BTreeMap<Path, Known>>,
     pub(super) uploads: tokio::sync::Mutex<Uploads>,
     pub(super) status: OnceLock<Arc<Status>>,
 }
@@ -43,14 +44,10 @@ impl Catalog {
         Self {
             url,
             text_types,
-            tables: Mutex::default(),
+            tables: Lock::default(),
             uploads: tokio::sync::Mutex::default(),
             status: OnceLock::new(),
         }
-    }
-
-    fn tables(&self) -> MutexGuard<'_, BTreeMap<Path, Known>> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the index of a table, and returns it.
@@ -69,7 +66,8 @@ impl Catalog {
         };
         let view = Arc::clone(
             &self
-                .tables()
+                .tables
+                .lock()
                 .entry(folder.path.clone())
                 .or_insert_with(new)
                 .view,
@@ -102,7 +100,7 @@ impl Catalog {
     }
 
     fn remember(&self, folder: &Folder, index: &Index) {
-        let mut tables = self.tables();
+        let mut tables = self.tables.lock();
         let Some(known) = tables.get_mut(&folder.path) else {
             return;
         };
@@ -138,7 +136,7 @@ impl Catalog {
 
     /// The tables with a change that has waited this long for a merge.
     pub(super) fn due(&self, interval: Duration) -> Vec<Folder> {
-        let (now, tables) = (Utc::now().timestamp_millis(), self.tables());
+        let (now, tables) = (Utc::now().timestamp_millis(), self.tables.lock());
         let is_due = |at| at == 0 || Duration::from_millis(now.abs_diff(at)) >= interval;
         let due = tables
             .values()
@@ -148,7 +146,7 @@ impl Catalog {
 
     /// The folders of a topic's tables that have an index.
     pub(super) fn names(&self, topic: &Path) -> Vec<String> {
-        let tables = self.tables();
+        let tables = self.tables.lock();
         let all = tables
             .values()
             .filter(|it| it.has_index && it.folder.path.prefix_matches(topic));
@@ -156,13 +154,14 @@ impl Catalog {
     }
 
     pub(super) fn has_ended_copies(&self, topic: &Path) -> bool {
-        (self.tables().iter()).any(|(path, it)| it.ended.is_some() && path.prefix_matches(topic))
+        (self.tables.lock().iter())
+            .any(|(path, it)| it.ended.is_some() && path.prefix_matches(topic))
     }
 
     /// The tables whose copy is all in the bucket. The source ends a copy when the broker has its rows,
     /// so they are before the `ends` of the partitions at any later time.
     pub(super) fn copied(&self, topic: &Path, ends: &Offsets, stored: &Offsets) -> Vec<Folder> {
-        let mut tables = self.tables();
+        let mut tables = self.tables.lock();
         let copied = tables.iter_mut().filter_map(|(path, known)| {
             let (_, after) = known
                 .ended

@@ -1,67 +1,18 @@
 //! Reads the records of the CDC sources.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
 use rivven_protocol::MessageData;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::paths::{self, Place};
 use super::row::{Cell, Operation, Row};
 use super::schema::{Columns, Schema};
+use crate::change_record::{CopyField, Fields, Kind, Record};
 use crate::column_type::ColumnType;
 
 /// MySQL's limit, which is above PostgreSQL's. Each column costs memory while a file is written.
 const MAX_COLUMNS: usize = 4096;
-
-#[derive(Deserialize)]
-struct Event<'a> {
-    #[serde(rename = "event_type")]
-    kind: &'a str,
-    stream: String,
-    timestamp: Option<DateTime<Utc>>,
-    #[serde(borrow)]
-    data: &'a RawValue,
-    #[serde(borrow)]
-    metadata: Metadata<'a>,
-}
-
-#[derive(Deserialize)]
-struct Metadata<'a> {
-    position: String,
-    sequence: i64,
-    transaction_id: Option<String>,
-    #[serde(default)]
-    snapshot: bool,
-    #[serde(default)]
-    unchanged: Vec<String>,
-    #[serde(borrow)]
-    columns: Option<&'a RawValue>,
-    copy: Option<CopyField>,
-    #[serde(default)]
-    awaits_copy: bool,
-}
-
-#[derive(Deserialize)]
-struct CopyField {
-    position: String,
-    sequence: i64,
-    #[serde(default)]
-    end: bool,
-    #[serde(default)]
-    keyed: bool,
-}
-
-type Fields = BTreeMap<String, Option<String>>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Update {
-    before: Option<Fields>,
-    after: Fields,
-}
 
 /// The columns of a record.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -101,9 +52,10 @@ pub(super) struct Parser<'a> {
 impl<'a> Parser<'a> {
     /// Returns `None` if the record cannot be stored as a row.
     pub(super) fn parse(&mut self, record: &'a MessageData) -> Option<Change> {
-        let event: Event<'a> = serde_json::from_slice(&record.value).ok()?;
+        let event: Record<'a> = serde_json::from_slice(&record.value).ok()?;
         let key = record.key.as_deref().map(str::from_utf8).transpose().ok()?;
-        let (data, metadata) = (event.data.get(), event.metadata);
+        let (before, fields) = event.fields()?;
+        let metadata = event.metadata;
         let place = Place {
             position: metadata.position,
             sequence: metadata.sequence,
@@ -111,26 +63,19 @@ impl<'a> Parser<'a> {
         if !place.is_valid() {
             return None;
         }
-        let fields = || serde_json::from_str::<Fields>(data).ok();
         let rows = match event.kind {
-            "insert" => vec![(Operation::Insert, fields()?)],
-            "delete" => vec![(Operation::Delete, fields()?)],
-            "truncate" => vec![(Operation::Truncate, fields()?)],
-            "update" => {
-                let Update { before, after } = serde_json::from_str(data).ok()?;
-                let before = key
-                    .is_none()
-                    .then(|| (Operation::BeforeUpdate, before.unwrap_or_default()));
-                before
-                    .into_iter()
-                    .chain([(Operation::Update, after)])
-                    .collect()
-            }
-            _ => return None,
+            Kind::Insert => vec![(Operation::Insert, fields)],
+            Kind::Delete => vec![(Operation::Delete, fields)],
+            Kind::Truncate => vec![(Operation::Truncate, fields)],
+            Kind::Update if key.is_some() => vec![(Operation::Update, fields)],
+            Kind::Update => vec![
+                (Operation::BeforeUpdate, before.unwrap_or_default()),
+                (Operation::Update, fields),
+            ],
         };
         let keyed = key.is_some();
         let layout = match (event.kind, metadata.columns) {
-            ("truncate", _) => checked(Vec::new(), false, true)?,
+            (Kind::Truncate, _) => checked(Vec::new(), false, true)?,
             (_, Some(columns)) => self.typed(columns.get(), keyed)?,
             (operation, None) => {
                 self.has_seen_untyped = true;
@@ -140,7 +85,7 @@ impl<'a> Parser<'a> {
                 checked(
                     names.into_iter().map(text).collect(),
                     keyed,
-                    operation == "delete",
+                    operation == Kind::Delete,
                 )?
             }
         };

@@ -1,7 +1,7 @@
 //! Turns the records of a batch into an object for each table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use object_store::path::Path;
@@ -13,6 +13,7 @@ use super::file::{Own, Writer};
 use super::numeric::Digits;
 use super::paths;
 use super::row::Row;
+use crate::lock::Lock;
 use crate::sink::formats::Compression;
 use crate::sink::names::{self, Partitioning};
 
@@ -130,8 +131,8 @@ impl Group<'_> {
 
 /// Logs each warning only once, because its cause usually recurs in every batch.
 fn warn_once(message: String) {
-    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    static LOGGED: Lock<BTreeSet<String>> = Lock::new(BTreeSet::new());
+    let mut logged = LOGGED.lock();
     if !logged.contains(&message) {
         tracing::warn!("{message}");
         if logged.len() == MAX_REMEMBERED_WARNINGS {

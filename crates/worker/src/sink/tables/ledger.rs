@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::folder::Folder;
@@ -25,18 +25,19 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) async fn read(topic: &Folder) -> Result<Option<Self>> {
-        Ok(topic.json(NAME).await?.0)
+        Ok(topic.json(NAME).await.with_context(|| remedy(topic))?.0)
     }
 
     pub(super) async fn update(topic: &Folder, change: impl FnOnce(&mut Self)) -> Result<Self> {
-        let (stored, mode) = topic.json::<Self>(NAME).await?;
-        let stored = stored.unwrap_or_default();
+        let (stored, mode) = topic.json(NAME).await.with_context(|| remedy(topic))?;
+        let stored: Self = stored.unwrap_or_default();
         let mut ledger = stored.clone();
         change(&mut ledger);
         if ledger != stored {
             topic
                 .put_if(NAME, serde_json::to_vec(&ledger)?, mode)
-                .await?;
+                .await
+                .with_context(|| remedy(topic))?;
         }
         Ok(ledger)
     }
@@ -44,4 +45,11 @@ impl Ledger {
     pub(super) fn next(&self, partition: u32) -> u64 {
         self.next.get(&partition).copied().unwrap_or(0)
     }
+}
+
+fn remedy(topic: &Folder) -> String {
+    format!(
+        "cannot keep the offsets in {}; check the bucket, the endpoint, and that the credentials can list, read and write there",
+        topic.path
+    )
 }

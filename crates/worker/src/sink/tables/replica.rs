@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStore;
@@ -132,10 +132,7 @@ impl Replica for Tables {
     async fn resume(&self, partition: &Partition, committed: u64) -> Result<u64> {
         let (folder, mut topics) = (self.root.child(&partition.topic)?, self.topics.lock().await);
         let topic = topics.entry(partition.topic.clone()).or_default();
-        let next = match Ledger::read(&folder)
-            .await
-            .with_context(|| unreachable(&folder))?
-        {
+        let next = match Ledger::read(&folder).await? {
             Some(ledger) => {
                 self.check(&folder, topic, &ledger).await?;
                 ledger.next(partition.index).min(committed)
@@ -160,9 +157,7 @@ impl Replica for Tables {
                 ledger.next.insert(*index, batch.start);
             }
         };
-        let ledger = Ledger::update(&folder, note_gap)
-            .await
-            .with_context(|| unreachable(&folder))?;
+        let ledger = Ledger::update(&folder, note_gap).await?;
         self.check(&folder, topic, &ledger).await?;
         self.list(batch, &ledger).await?;
         topic.next.insert(*index, batch.next);
@@ -177,18 +172,8 @@ impl Replica for Tables {
             ledger.next.insert(*index, batch.next);
             ledger.tables.extend(self.catalog.names(&folder.path));
         };
-        Ledger::update(&folder, advance)
-            .await
-            .with_context(|| unreachable(&folder))
-            .map(drop)
+        Ledger::update(&folder, advance).await.map(drop)
     }
-}
-
-fn unreachable(topic: &Folder) -> String {
-    format!(
-        "cannot keep the offsets in {}; check the bucket, the endpoint, and that the credentials can list, read and write there",
-        topic.path
-    )
 }
 
 /// Whether a worker without a ledger has stored the topic so far.
@@ -204,9 +189,8 @@ async fn is_inherited(topic: &Folder) -> Result<bool> {
 /// Uses a connection of its own, because the sink does not replace its one while it retries a batch.
 async fn ends(context: &Context, topic: &str) -> Result<Offsets> {
     let (mut broker, mut ends) = (Broker::without_retries(context), Offsets::new());
-    for index in 0..broker.partitions(topic).await?.unwrap_or(0) {
-        let topic = topic.to_owned();
-        ends.insert(index, broker.bounds(&Partition { topic, index }).await?.end);
+    for partition in broker.partitions_of(&[topic.to_owned()].into()).await? {
+        ends.insert(partition.index, broker.bounds(&partition).await?.end);
     }
     Ok(ends)
 }

@@ -1,16 +1,16 @@
 //! The definition of one captured table.
 
 use anyhow::Result;
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row, from_row};
 
 use super::binlog::charset::Charset;
 use super::binlog::effect::Name;
 use super::connection::quote;
 use super::server::Server;
+use crate::column_type::ColumnType;
 use crate::source::selection::{Rule, Visibility};
 use crate::source::table::Table;
-use crate::source::types::ColumnType;
 
 pub(crate) struct Column {
     pub(crate) name: String,
@@ -21,6 +21,10 @@ pub(crate) struct Column {
     /// The names of its character set and its collation.
     pub(super) collation: Option<(String, String)>,
     kind: ColumnType,
+    is_key: bool,
+    is_row_end: bool,
+    /// Why its values cannot be read from the log.
+    unsupported: Option<&'static str>,
 }
 
 /// The index of a table's key, if a copy can read the rows in its order.
@@ -29,6 +33,9 @@ pub(super) struct Index {
     /// The position of each column in the table, and whether its order is descending.
     pub(super) parts: Vec<(usize, bool)>,
 }
+
+/// The names of an index and of one of its columns, and whether that is descending and partial.
+type IndexPart = (String, Option<String>, Option<bool>, bool);
 
 pub(crate) struct Captured {
     pub(crate) rule: Rule,
@@ -46,16 +53,6 @@ pub(crate) struct Captured {
     pub(super) has_snapshots: bool,
 }
 
-struct Description {
-    name: String,
-    data_type: String,
-    column_type: String,
-    is_key: bool,
-    is_row_end: bool,
-    collation: Option<(String, String)>,
-    digits: Option<(u32, u32)>,
-}
-
 pub(super) fn sql_name(name: &Name) -> String {
     format!("{}.{}", quote(&name.schema), quote(&name.table))
 }
@@ -68,42 +65,36 @@ impl Captured {
         rule: Rule,
         is_versioned: bool,
     ) -> Result<Option<Self>> {
-        let described = describe(connection, &rule).await?;
-        if described.is_empty() {
+        let columns = describe(connection, server, &rule).await?;
+        if columns.is_empty() {
             return Ok(None);
         }
-        let row_end = described.iter().find(|column| column.is_row_end);
+        let row_end = columns.iter().find(|column| column.is_row_end);
         let row_end = row_end.map_or("row_end", |column| &column.name).to_owned();
+        let key = columns.iter().filter(|it| it.is_key && !it.is_row_end);
         let mut table = Self {
-            columns: described.iter().map(|column| column.read(server)).collect(),
-            key: Vec::new(),
+            key: key.map(|column| column.name.clone()).collect(),
             has_primary_key: false,
             index: None,
             row_end: is_versioned.then_some(row_end),
-            checked: described.iter().map(|column| column.name.clone()).collect(),
+            checked: columns.iter().map(|column| column.name.clone()).collect(),
             problem: None,
             estimated_rows: None,
             has_snapshots: true,
+            columns,
             rule,
         };
-        let key = described
-            .iter()
-            .filter(|column| column.is_key && !column.is_row_end);
-        table.key = key.map(|column| column.name.clone()).collect();
         table.index = table.find_index(connection).await?;
-        let unsupported = described
-            .iter()
-            .zip(&table.columns)
-            .find_map(|(description, column)| {
-                let is_needed = description.is_key
-                    || table.rule.visibility(&column.name) != Visibility::Excluded;
-                let reason = description.unsupported(column).filter(|_| is_needed)?;
-                Some(format!(
-                    "the column {} of {} {reason}, or exclude the column or the table",
-                    column.name,
-                    table.rule.name()
-                ))
-            });
+        let unsupported = table.columns.iter().find_map(|column| {
+            let is_needed =
+                column.is_key || table.rule.visibility(&column.name) != Visibility::Excluded;
+            let reason = column.unsupported.filter(|_| is_needed)?;
+            Some(format!(
+                "the column {} of {} {reason}, or exclude the column or the table",
+                column.name,
+                table.rule.name()
+            ))
+        });
         let misnamed = table.rule.check_columns(&table.checked).err();
         table.problem = misnamed.map(|error| error.to_string()).or(unsupported);
         Ok(Some(table))
@@ -113,18 +104,13 @@ impl Captured {
         let sql = "SELECT index_name, column_name, collation = 'D', sub_part IS NOT NULL OR index_type <> 'BTREE'
             FROM information_schema.statistics WHERE table_schema = ? AND table_name = ? AND non_unique = 0
             ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index";
-        let mut parts: Vec<(String, Option<String>, Option<bool>, bool)> = connection
+        let mut parts: Vec<IndexPart> = connection
             .exec(sql, (&self.rule.schema, &self.rule.table))
             .await?;
         self.has_primary_key = parts.iter().any(|part| part.0 == "PRIMARY");
         parts.retain(|part| part.1.is_none() || part.1 != self.row_end);
         // A prefix index does not order whole values, and a float has no exact literal.
-        let part = |(_, name, is_descending, is_partial): &(
-            String,
-            Option<String>,
-            Option<bool>,
-            bool,
-        )| {
+        let part = |(_, name, is_descending, is_partial): &IndexPart| {
             let name = name
                 .as_ref()
                 .filter(|name| self.key.contains(name) && !is_partial)?;
@@ -173,90 +159,69 @@ impl Captured {
     }
 }
 
-async fn describe(connection: &mut Conn, rule: &Rule) -> Result<Vec<Description>> {
+async fn describe(connection: &mut Conn, server: &Server, rule: &Rule) -> Result<Vec<Column>> {
     let sql = "SELECT column_name, data_type, column_type, column_key = 'PRI', generation_expression <=> 'ROW END',
             character_set_name, collation_name, numeric_precision, numeric_scale
         FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
-    let describe = |(
-        name,
-        data_type,
-        column_type,
-        is_key,
-        is_row_end,
-        charset,
-        collation,
-        precision,
-        scale,
-    )| {
-        Description {
-            name,
-            data_type,
-            // The labels of a binary `ENUM` need not be text.
-            column_type: String::from_utf8_lossy(&Vec::<u8>::into_boxed_slice(column_type))
-                .into_owned(),
-            is_key,
-            is_row_end,
-            collation: Option::zip(charset, collation),
-            digits: Option::zip(precision, scale),
-        }
-    };
-    Ok(connection
-        .exec_map(sql, (&rule.schema, &rule.table), describe)
-        .await?)
+    let rows = connection.exec(sql, (&rule.schema, &rule.table)).await?;
+    Ok(rows.into_iter().map(|row| column(row, server)).collect())
 }
 
-impl Description {
-    fn read(&self, server: &Server) -> Column {
-        let charset = match (&self.collation, self.data_type.as_str()) {
-            (_, "decimal" | "json") => server.charsets.named("utf8mb4"),
-            (Some((charset, _)), _) => server.charsets.named(charset),
-            (None, _) => Some(Charset::Binary),
-        };
-        let integer = |bytes| integer_type(bytes, self.column_type.contains("unsigned"));
-        let kind = match self.data_type.as_str() {
-            "tinyint" => integer(1),
-            "smallint" => integer(2),
-            "mediumint" => integer(3),
-            "int" => integer(4),
-            "bigint" => integer(8),
-            "year" => ColumnType::Int16,
-            "float" => ColumnType::Float32,
-            "double" => ColumnType::Float64,
-            "decimal" => self.digits.map_or(ColumnType::Text, |(precision, scale)| {
+/// Reads a row of [`describe`].
+fn column(row: Row, server: &Server) -> Column {
+    let (name, data_type, full_type, is_key, is_row_end, charset, collation, precision, scale) =
+        from_row::<(_, String, Vec<u8>, _, _, _, _, _, _)>(row);
+    // The labels of a binary `ENUM` need not be text.
+    let full_type = String::from_utf8_lossy(&full_type);
+    let collation = Option::<String>::zip(charset, collation);
+    let charset = match (&collation, data_type.as_str()) {
+        (_, "decimal" | "json") => server.charsets.named("utf8mb4"),
+        (Some((charset, _)), _) => server.charsets.named(charset),
+        (None, _) => Some(Charset::Binary),
+    };
+    let integer = |bytes| integer_type(bytes, full_type.contains("unsigned"));
+    let kind = match data_type.as_str() {
+        "tinyint" => integer(1),
+        "smallint" => integer(2),
+        "mediumint" => integer(3),
+        "int" => integer(4),
+        "bigint" => integer(8),
+        "year" => ColumnType::Int16,
+        "float" => ColumnType::Float32,
+        "double" => ColumnType::Float64,
+        "decimal" => Option::zip(precision, scale)
+            .map_or(ColumnType::Text, |(precision, scale)| {
                 ColumnType::decimal(precision, scale)
             }),
-            "date" => ColumnType::Date,
-            "datetime" => ColumnType::Timestamp,
-            "timestamp" => ColumnType::Timestamptz,
-            "json" => ColumnType::Json,
-            // A `TIME` can be negative, and longer than a day.
-            "time" => ColumnType::Text,
-            _ if matches!(charset, Some(Charset::Binary)) => ColumnType::Bytes,
-            _ => ColumnType::Text,
-        };
-        Column {
-            name: self.name.clone(),
-            data_type: self.data_type.clone(),
-            charset,
-            collation: self.collation.clone(),
-            kind,
-        }
-    }
+        "date" => ColumnType::Date,
+        "datetime" => ColumnType::Timestamp,
+        "timestamp" => ColumnType::Timestamptz,
+        "json" => ColumnType::Json,
+        // A `TIME` can be negative, and longer than a day.
+        "time" => ColumnType::Text,
+        _ if matches!(charset, Some(Charset::Binary)) => ColumnType::Bytes,
+        _ => ColumnType::Text,
+    };
 
-    fn unsupported(&self, column: &Column) -> Option<&'static str> {
-        let is_obsolete = ["/* mariadb-5.3 */", "/* 5.5 binary format */"];
-        if column.charset.is_none() {
-            Some("has an unsupported character set: convert it to utf8mb4")
-        } else if self.data_type == "vector" {
-            Some("is a VECTOR, which is unsupported: change its type")
-        } else if is_obsolete
-            .iter()
-            .any(|mark| self.column_type.ends_with(mark))
-        {
-            Some("has the time format of MySQL 5.5: rebuild the table with ALTER TABLE … FORCE")
-        } else {
-            None
-        }
+    let is_obsolete = ["/* mariadb-5.3 */", "/* 5.5 binary format */"];
+    let unsupported = if charset.is_none() {
+        Some("has an unsupported character set: convert it to utf8mb4")
+    } else if data_type == "vector" {
+        Some("is a VECTOR, which is unsupported: change its type")
+    } else if is_obsolete.iter().any(|mark| full_type.ends_with(mark)) {
+        Some("has the time format of MySQL 5.5: rebuild the table with ALTER TABLE … FORCE")
+    } else {
+        None
+    };
+    Column {
+        name,
+        data_type,
+        charset,
+        collation,
+        kind,
+        is_key,
+        is_row_end,
+        unsupported,
     }
 }
 

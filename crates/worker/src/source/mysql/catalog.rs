@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
 
 use super::binlog::effect::Name;
 use super::binlog::references::{self, Reference};
@@ -125,21 +125,7 @@ impl Catalog {
     async fn read_references(&mut self, connection: &mut Conn, name: &Name) -> Result<()> {
         let mut names = vec![name.clone()];
         while let Some(name) = names.pop() {
-            let row = connection
-                .query_first(format!("SHOW CREATE TABLE {}", sql_name(&name)))
-                .await;
-            let row: Option<mysql_async::Row> =
-                match row.context("cannot read the definition of a table") {
-                    Err(error)
-                        if matches!(
-                            error_code(&error),
-                            Some(NO_SUCH_TABLE | NO_SUCH_SCHEMA | TABLE_DENIED)
-                        ) =>
-                    {
-                        None
-                    }
-                    result => result?,
-                };
+            let row = show_create(connection, &name).await?.ok();
             let definition: Vec<u8> = row.and_then(|row| row.get(1)).unwrap_or_default();
             let found = references::parse(&String::from_utf8_lossy(&definition), &name.schema);
             let parents: Vec<_> = found
@@ -206,6 +192,18 @@ impl Catalog {
     }
 }
 
+/// The name and the definition of a table, or the code of the error if it is missing or may not be read.
+async fn show_create(connection: &mut Conn, name: &Name) -> Result<Result<Row, u16>> {
+    let row = connection.query_first(format!("SHOW CREATE TABLE {}", sql_name(name)));
+    match row.await.context("cannot read the definition of a table") {
+        Ok(row) => Ok(row.ok_or(NO_SUCH_TABLE)),
+        Err(error) => match error_code(&error) {
+            Some(code @ (NO_SUCH_TABLE | NO_SUCH_SCHEMA | TABLE_DENIED)) => Ok(Err(code)),
+            _ => Err(error),
+        },
+    }
+}
+
 /// The entries of `exclude_tables` that match no table.
 pub(super) async fn misspelled_exclusions(
     connection: &mut Conn,
@@ -223,17 +221,10 @@ pub(super) async fn misspelled_exclusions(
             table: rule.table.clone(),
         };
         // Query the table itself, because the catalog omits tables that the user may not read.
-        let found = connection
-            .query_first(format!("SHOW CREATE TABLE {}", sql_name(&name)))
-            .await;
-        let is_missing = match found.context("cannot check exclude_tables") {
+        let is_missing = match show_create(connection, &name).await? {
             // A server that ignores the case finds the table, but the log has its exact name.
-            Ok(row) => row.and_then(|row: mysql_async::Row| row.get(0)) != Some(name.table),
-            Err(error) => match error_code(&error) {
-                Some(NO_SUCH_TABLE | NO_SUCH_SCHEMA) => true,
-                Some(TABLE_DENIED) => false,
-                _ => return Err(error),
-            },
+            Ok(row) => row.get(0) != Some(name.table),
+            Err(code) => code != TABLE_DENIED,
         };
         misspelled.extend(is_missing.then(|| rule.name()));
     }

@@ -175,7 +175,7 @@ impl Output<'_> {
         };
         // Without a key, copying a row that was already published would duplicate it.
         if !layout.table.has_visible_key() {
-            self.require_truncate(&layout.name);
+            self.roster.set_clean(&layout.name, false);
         }
         origin.awaits_copy = layout.table.marks_copies()
             && self.config.snapshot.mode != SnapshotMode::InitialOnly
@@ -198,7 +198,7 @@ impl Output<'_> {
                     window.newest = Some((mapped.clone(), change));
                 }
                 for row in before.iter().chain(&after) {
-                    window.keys.remove(&key(row, layout.key_positions()));
+                    window.keys.remove(&key(row, &layout.key));
                 }
             }
             let change = match (before, after) {

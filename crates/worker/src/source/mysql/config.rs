@@ -16,7 +16,7 @@ const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_s
 pub(crate) struct Config {
     pub(crate) host: String,
     port: Option<u16>,
-    database: Option<String>,
+    pub(crate) database: Option<String>,
     pub(crate) user: String,
     pub(crate) password: Option<String>,
     #[serde(default)]
@@ -83,10 +83,6 @@ impl Filter {
     pub(crate) fn is_excluded(&self, name: &Name) -> bool {
         let names = |table: &str| self.selection.excludes(&name.schema, table);
         names(&name.table) || (!self.is_listed(name) && originals(&name.table).any(names))
-    }
-
-    pub(crate) fn fingerprint(&self) -> u32 {
-        self.selection.fingerprint(self.database.as_slice())
     }
 
     pub(crate) fn topic(&self, rule: &Rule) -> String {

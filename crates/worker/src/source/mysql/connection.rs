@@ -71,10 +71,8 @@ pub(crate) async fn connect(config: &Config) -> Result<Conn> {
             ("password", config.password.as_deref().unwrap_or_default()),
             ("user", &config.user),
         ];
-        let advice = error_code(&error).and_then(|_| address::line_break(&login));
-        let advice = advice
-            .as_deref()
-            .unwrap_or("check host, port, user, password and tls");
+        let is_refused = error_code(&error).is_some();
+        let advice = address::advice(is_refused, &login, "user, password and tls");
         error.context(format!("cannot connect to MySQL; {advice}"))
     })
 }

@@ -187,16 +187,11 @@ impl Copier {
 
     async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome> {
         let output = &mut stream.output;
-        if output
-            .catalog
-            .tables
-            .get(name)
-            .is_none_or(|table| table.problem.is_some())
-        {
+        if output.readable(name).is_none() {
             output.reload(name).await?;
         }
-        let captured = output.catalog.tables.get(name);
-        let Some(captured) = captured.filter(|table| table.problem.is_none()) else {
+        let Some((captured, table)) = output.readable(name) else {
+            let captured = output.catalog.tables.get(name);
             let problem = captured.and_then(|table| table.problem.as_deref());
             let problems =
                 Problems::from([(name.to_owned(), problem.unwrap_or(MISSING).to_owned())]);
@@ -205,10 +200,6 @@ impl Copier {
             output.roster.apply(name, Event::CopyCancelled);
             return Ok(Outcome::Progress);
         };
-        let table = captured.table(
-            output.filter.topic(&captured.rule),
-            output.config.include_types,
-        );
         // Records without a key cannot replace each other, and a masked key must not be in a checkpoint.
         let Some(index) = captured.index.as_ref().filter(|_| table.has_visible_key()) else {
             return self

@@ -47,7 +47,7 @@ pub(super) async fn begin(
     if pass.replaces {
         // Save first, so that a worker killed after the `truncate` still copies the table.
         output.save().await?;
-        output.progress.note_copy(name);
+        output.roster.note_copy(name);
     }
     // A copy that has to wait for its first chunk comes here again.
     if pass.replaces || id.is_none() {

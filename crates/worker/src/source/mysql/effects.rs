@@ -58,7 +58,7 @@ impl Output<'_> {
                     if !if_exists || known.contains(&name.to_string()) {
                         self.dropped(name, origin).await?;
                     }
-                    self.reveal(&name.to_string());
+                    self.roster.reveal(&name.to_string());
                 }
                 Effect::SchemaDropped(schema) => {
                     let hidden = self.roster.names(|state| *state == TableState::Hidden);
@@ -69,7 +69,7 @@ impl Output<'_> {
                     let names: Vec<_> = names.filter(|name| name.schema == *schema).collect();
                     for name in names {
                         self.dropped(&name, origin).await?;
-                        self.reveal(&name.to_string());
+                        self.roster.reveal(&name.to_string());
                     }
                 }
                 Effect::Renamed { from, to } => self.note_renaming(&mut renamings, from, to),
@@ -114,13 +114,6 @@ impl Output<'_> {
             self.review(&refreshed, Problems::new());
         }
         Ok(())
-    }
-
-    /// Notes that a name no longer refers to the rows of an excluded table.
-    fn reveal(&mut self, table: &str) {
-        if self.roster.is_hidden(table) {
-            self.roster.forget(table);
-        }
     }
 
     /// Returns the tables whose definitions it has read.
@@ -250,7 +243,7 @@ impl Output<'_> {
         if renaming.existed && !renaming.exists {
             self.dropped(name, origin).await?;
         }
-        self.reveal(&table);
+        self.roster.reveal(&table);
         if !renaming.exists || self.rule(name).is_none() {
             return Ok(());
         }

@@ -8,9 +8,9 @@ use super::binlog::rows::Image;
 use super::binlog::values;
 use super::captured::{Captured, integer_type};
 use super::server::Server;
+use crate::column_type::ColumnType;
 use crate::source::selection::Rule;
 use crate::source::table::{Cell, Row, Table};
-use crate::source::types::ColumnType;
 
 /// The `row_end` values that mark a current row in a system-versioned table, by MariaDB version and
 /// type.
@@ -26,7 +26,7 @@ pub(super) struct Layout {
     /// The index in the log and the character set of each column that a query would return.
     columns: Vec<(usize, Option<Charset>)>,
     /// The positions of the key in `columns`.
-    key: Vec<usize>,
+    pub(super) key: Vec<usize>,
     row_end: Option<usize>,
 }
 
@@ -115,10 +115,6 @@ impl Layout {
             .map(cell)
             .collect::<Result<_>>()
             .map(Some)
-    }
-
-    pub(super) fn key_positions(&self) -> &[usize] {
-        &self.key
     }
 }
 

@@ -29,7 +29,7 @@ mod verify;
 mod visibility;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use anyhow::{Result, anyhow, ensure};
 use async_trait::async_trait;
@@ -44,46 +44,44 @@ use self::output::{Notes, Output};
 use self::progress::{Database, Progress};
 use self::server::Server;
 use self::stream::{Stopping, Stream};
-use super::checkpoint::{self, Checkpoints, Memory, Source, Traces};
+use super::cdc::{Cdc, Memory};
+use super::checkpoint::Checkpoints;
 use super::marks::Check;
 use super::overlap;
 use super::publisher::{Publisher, Target};
-use super::roster::{self, Policy};
+use super::roster::{self, Roster};
 use super::selection::{SnapshotMode, check_exclusions};
-use super::watchdog::{Reconnect, Watchdog};
+use super::watchdog::{self, Reconnect};
 use crate::connector::{Connector, Context};
 use crate::error::Permanent;
 use crate::status::State;
 
 pub(crate) struct Mysql {
-    target: Target,
+    cdc: Cdc,
     config: Config,
     filter: Filter,
-    /// True until this process has planned its copies. The snapshot mode `always` copies once per start
-    /// of the worker, not after each error.
-    is_first_attempt: AtomicBool,
-    memory: Memory,
 }
 
 impl Mysql {
     pub(crate) fn new(target: Target, config: Config) -> Result<Self> {
         let filter = Filter::new(&config, &target.topic)?;
-        Ok(Self {
+        let mode = config.snapshot.mode;
+        let cdc = Cdc {
+            // 1001 was the default `server_id` of older worker versions.
+            identity: format!("{}\0{}", target.topic, config.server_id.unwrap_or(1001)),
             target,
+            selection: filter.selection.fingerprint(config.database.as_slice()),
+            mode,
+            skip_failing_tables: config.skip_failing_tables && mode != SnapshotMode::InitialOnly,
+            include_types: config.include_types,
+            connect_timeout_secs: config.connect_timeout_secs,
+            memory: Memory::default(),
+        };
+        Ok(Self {
+            cdc,
             config,
             filter,
-            is_first_attempt: true.into(),
-            memory: Memory::default(),
         })
-    }
-
-    /// Distinguishes this source's checkpoints from those of other sources with the same name. 1001 was
-    /// the default `server_id` of older worker versions.
-    fn identity(&self) -> [String; 2] {
-        [
-            self.target.topic.clone(),
-            self.config.server_id.unwrap_or(1001).to_string(),
-        ]
     }
 
     /// Two readers with one ID would disconnect each other, so the default differs between sources. An
@@ -94,7 +92,7 @@ impl Mysql {
             "{:?}",
             (
                 &context.status.name,
-                &self.target.topic,
+                &self.cdc.target.topic,
                 brokers,
                 self.is_finite()
             )
@@ -159,43 +157,33 @@ impl Mysql {
         let mut catalog = Catalog::load(&mut connection, server, filter).await?;
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
-        let is_first_attempt = self.is_first_attempt.load(Ordering::Relaxed);
         let parts = [&*server.identity, &config.host, ""];
         publisher.database = overlap::database_id(parts, config.port());
-        let mut progress = if self.is_finite() {
-            self.check_tables(context, &mut connection, &catalog, false)
-                .await?;
-            let mut progress = Progress::unsaved(Database {
-                config,
-                server,
-                connection: &mut connection,
-            })
+        let (mut store, mut has_run) = (None, false);
+        if !self.is_finite() {
+            let store = store.insert(Checkpoints::open(context, &self.cdc).await?);
+            has_run = store.newest().await?.is_some();
+        }
+        // A source that has run before must first record in a checkpoint that changes are missing.
+        if let Some(error) = refusal.take_if(|_| !has_run) {
+            return Err(error);
+        }
+        self.check_tables(context, &mut connection, &catalog, has_run)
             .await?;
-            progress.saved.is_new = is_first_attempt;
-            progress
+        let database = Database {
+            config,
+            server,
+            connection: &mut connection,
+        };
+        let (progress, roster) = if let Some(store) = store {
+            let topics = (catalog.tables.iter())
+                .map(|(name, table)| (name.clone(), filter.topic(&table.rule)))
+                .collect();
+            Progress::load(store, &topics, database, &mut publisher, &context.status).await?
         } else {
-            let mut store = Checkpoints::open(context, &self.memory, &self.identity()).await?;
-            let has_run = store.newest().await?.is_some();
-            // A source that has run before must first record in a checkpoint that changes are missing.
-            if let Some(error) = refusal.take_if(|_| !has_run) {
-                return Err(error);
-            }
-            self.check_tables(context, &mut connection, &catalog, has_run)
-                .await?;
-            let source = Source {
-                mode: config.snapshot.mode,
-                tables: (catalog.tables.iter())
-                    .map(|(name, table)| (name.clone(), filter.topic(&table.rule)))
-                    .collect(),
-                selection: filter.fingerprint(),
-                traces: Traces::None,
-            };
-            let database = Database {
-                config,
-                server,
-                connection: &mut connection,
-            };
-            Progress::load(store, &source, database, &mut publisher, &context.status).await?
+            let roster = Roster::new(context, &self.cdc);
+            let is_new = roster.is_first_attempt();
+            (Progress::unsaved(database, is_new).await?, roster)
         };
         if progress.skips_log {
             if config.snapshot.mode != SnapshotMode::Never {
@@ -206,11 +194,6 @@ impl Mysql {
             // new columns and tables.
             catalog = Catalog::load(&mut connection, server, filter).await?;
         }
-        let policy = Policy {
-            mode: config.snapshot.mode,
-            skips: config.skip_failing_tables && !self.is_finite(),
-        };
-        let roster = progress.load_tables((context, &self.memory.verdicts), policy);
         let mut output = Output {
             context,
             config,
@@ -224,8 +207,8 @@ impl Mysql {
             unlogged,
             notes: Notes::default(),
         };
-        output.plan(is_first_attempt).await?;
-        self.is_first_attempt.store(false, Ordering::Relaxed);
+        output.plan().await?;
+        self.cdc.memory.has_started.store(true, Ordering::Relaxed);
         if let Some(error) = refusal {
             return Err(error);
         }
@@ -255,25 +238,21 @@ impl Mysql {
 impl Connector for Mysql {
     async fn run(&self, context: &Context) -> Result<()> {
         context.status.lock().log_position = None;
-        let publisher = Publisher::open_checked(context, &self.target).await?;
+        let publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         let mut connection = connect(&self.config).await?;
         let server = in_time(Server::inspect(&mut connection)).await?;
-        let watchdog = Watchdog::new(
-            context,
-            self.target.ordering,
-            self.config.connect_timeout_secs,
-        );
         let probe = || server.probe(&self.config);
-        let start = watchdog.guard(
+        let start = watchdog::guard(
+            context,
+            &self.cdc,
             Box::pin(self.start(context, &server, connection, publisher)),
             probe,
         );
         let Some(mut stream) = context.stop.run_until_cancelled(start).await.transpose()? else {
             return Ok(());
         };
-        let Err(error) = watchdog
-            .guard(Box::pin(self.work(&mut stream)), probe)
-            .await
+        let Err(error) =
+            watchdog::guard(context, &self.cdc, Box::pin(self.work(&mut stream)), probe).await
         else {
             return Ok(());
         };
@@ -295,14 +274,6 @@ impl Connector for Mysql {
         } else {
             Err(error)
         }
-    }
-
-    async fn allow_start_over(&self, context: &Context) -> Result<()> {
-        checkpoint::allow_start_over(context, &self.identity()).await
-    }
-
-    async fn request_copy(&self, context: &Context, table: &str) -> Result<()> {
-        checkpoint::request_copy(context, &self.identity(), table).await
     }
 
     fn database(&self) -> Option<&dyn crate::database::Database> {

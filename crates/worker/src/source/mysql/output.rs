@@ -9,6 +9,7 @@ use mysql_async::Conn;
 
 use super::binlog::effect::Name;
 use super::binlog::map::TableMap;
+use super::captured::Captured;
 use super::catalog::Catalog;
 use super::config::{Config, Filter};
 use super::connection::in_time;
@@ -18,11 +19,10 @@ use super::progress::{Progress, UNLOGGED};
 use super::server::Server;
 use crate::connector::Context;
 use crate::source::publisher::Publisher;
-use crate::source::recipe::Recipe;
 use crate::source::roster::{Problems, Roster};
-use crate::source::selection::{Rule, SnapshotMode};
-use crate::source::table::Change;
-use crate::source::table_state::{Event, Repair};
+use crate::source::selection::Rule;
+use crate::source::table::{Change, Table};
+use crate::source::table_state::Repair;
 
 pub(super) const GONE: &str =
     "it was dropped or renamed: create it again, or remove it from include_tables";
@@ -93,6 +93,14 @@ impl Output<'_> {
         self.rule(name).is_some() || self.catalog.children(name).next().is_some()
     }
 
+    /// The definition of a table that can be copied, and what makes its records.
+    pub(super) fn readable(&self, name: &str) -> Option<(&Captured, Table)> {
+        let captured = self.catalog.tables.get(name)?;
+        let topic = self.filter.topic(&captured.rule);
+        let table = captured.table(topic, self.config.include_types);
+        captured.problem.is_none().then_some((captured, table))
+    }
+
     /// The tables that are captured now, or that have records.
     pub(super) fn known_tables(&self) -> BTreeSet<String> {
         let mut tables = self.roster.names(|_| true);
@@ -123,13 +131,6 @@ impl Output<'_> {
         window.filter(|window| !self.roster.restarted.contains(&window.table))
     }
 
-    /// Makes the copy of a table begin with a `truncate`.
-    pub(super) fn require_truncate(&mut self, table: &str) {
-        if let Some(copy) = self.roster.copy_mut(table) {
-            copy.is_clean = false;
-        }
-    }
-
     /// Whether a copy is pending that has read nothing yet, and will therefore see a change.
     fn awaits_copy(&mut self, table: &str) -> bool {
         let pending = self.roster.state(table).copy();
@@ -154,7 +155,7 @@ impl Output<'_> {
 
     /// Reports a table as possibly stale, and copies it only later, because the cause is likely to recur.
     pub(super) fn doubt(&mut self, table: &str, cause: &str) {
-        self.require_truncate(table);
+        self.roster.set_clean(table, false);
         if let Some(window) = self.notes.window(table) {
             window.is_changed = true;
         }
@@ -199,8 +200,7 @@ impl Output<'_> {
                 others.insert(name.clone(), problem.clone());
             } else {
                 let topic = self.filter.topic(&table.rule);
-                let recipe = Recipe::new(&table.rule, topic, self.config.include_types);
-                self.roster.capture(name, recipe, &table.names());
+                self.roster.capture(&table.rule, topic, &table.names());
             }
         }
         let exists = |name: &str| tables.contains(name) && self.catalog.tables.contains_key(name);
@@ -220,7 +220,7 @@ impl Output<'_> {
     }
 
     /// Plans the copies at startup.
-    pub(super) async fn plan(&mut self, is_first_attempt: bool) -> Result<()> {
+    pub(super) async fn plan(&mut self) -> Result<()> {
         let (filter, catalog) = (self.filter, &self.catalog);
         // A table that is no longer selected misses changes, and needs a new copy if it returns.
         self.roster.deselect(|table, _| {
@@ -228,40 +228,25 @@ impl Output<'_> {
                 .any(|name| filter.rule(&name).is_some() && !catalog.ignores(&name, filter))
         });
         for table in filter.selection.rules.iter().map(Rule::name) {
-            if self.roster.is_hidden(&table) {
-                self.roster.forget(&table);
-            }
+            self.roster.reveal(&table);
         }
-        self.roster.require(catalog.unfit())?;
-        if is_first_attempt {
-            self.roster.start();
-        }
+        self.roster.start(catalog.unfit())?;
         let mut problems = catalog.problems(filter);
         // The log has said why such a table is missing, and will show its return.
         problems.retain(|table, _| !self.is_gone(table));
         self.review(&self.catalog.tables.keys().cloned().collect(), problems);
         let is_new = std::mem::take(&mut self.progress.saved.is_new);
-        let again =
-            is_first_attempt && self.config.snapshot.mode == SnapshotMode::Always && !is_new;
-        for (table, _) in self
-            .catalog
-            .tables
-            .iter()
-            .filter(|it| it.1.problem.is_none())
-        {
-            if again {
-                self.roster.invalidate(table, "the snapshot mode is always");
-            }
-            self.roster.apply(table, Event::Found);
-            if let Some(copy) = self.roster.copy_mut(table) {
-                copy.is_clean = is_new;
+        for (name, table) in &self.catalog.tables {
+            if table.problem.is_none() {
+                self.roster.plan(name, is_new);
             }
         }
         for (table, cause) in std::mem::take(&mut self.progress.invalid) {
             self.roster.invalidate(&table, cause);
         }
-        for table in &self.progress.take_lost_copies() & &self.known_tables() {
-            self.roster.apply(&table, Event::Requested);
+        if let Some(store) = &self.progress.store {
+            let known = self.known_tables();
+            store.repair(&mut self.roster, |table| known.contains(table));
         }
         self.take_requests().await?;
         self.save().await
@@ -273,13 +258,15 @@ impl Output<'_> {
     }
 
     async fn take_requests(&mut self) -> Result<()> {
-        for table in self.progress.take_requests().await? {
+        let Some(store) = &mut self.progress.store else {
+            return Ok(());
+        };
+        for table in store.take_requests().await? {
             let is_selected = readings(&table).any(|name| self.filter.rule(&name).is_some());
             let is_known = self.catalog.tables.contains_key(&table)
                 || self.roster.state(&table).doubt().is_some();
             if is_selected && is_known {
-                self.roster.apply(&table, Event::Requested);
-                self.progress.note_copy(&table);
+                self.roster.request(&table);
                 self.notes.maps.clear();
                 self.notes.repeated_copies.remove(&table);
             } else {
@@ -315,8 +302,8 @@ impl Output<'_> {
         {
             self.notes.paces.entry(table).or_default().note_repeat();
         }
-        self.progress.note_tables(&self.roster)?;
-        self.progress.save_if_behind(&mut self.publisher).await?;
+        let publisher = &mut self.publisher;
+        self.progress.save(&self.roster, publisher, false).await?;
         self.report();
         Ok(())
     }
@@ -328,8 +315,8 @@ impl Output<'_> {
     }
 
     pub(super) async fn save(&mut self) -> Result<()> {
-        self.progress.note_tables(&self.roster)?;
-        self.progress.save(&mut self.publisher).await?;
+        let publisher = &mut self.publisher;
+        self.progress.save(&self.roster, publisher, true).await?;
         self.report();
         Ok(())
     }
@@ -338,23 +325,12 @@ impl Output<'_> {
     fn report(&self) {
         let state = &self.progress.state;
         let (current, waiting_for) = &self.notes.current;
-        let first = || self.roster.progress(self.roster.copying().first()?);
-        let copy = self
-            .roster
-            .progress(current)
-            .or_else(first)
-            .map(|mut copy| {
-                copy.estimated_rows = self
-                    .catalog
-                    .tables
-                    .get(&copy.table)
-                    .and_then(|table| table.estimated_rows);
-                copy.waiting_for = waiting_for.clone().filter(|_| copy.table == *current);
-                copy
-            });
-        let mut report = self.context.status.lock();
-        (report.copy, report.stale_tables) = (copy, self.roster.stale_tables());
-        report.log_position = state
+        let copying = self.roster.copying();
+        let table = copying.get(current).or(copying.first());
+        let rows = table.and_then(|it| self.catalog.tables.get(it)?.estimated_rows);
+        let waiting_for = waiting_for.clone().filter(|_| table == Some(current));
+        self.roster.report(table, rows, waiting_for);
+        self.context.status.lock().log_position = state
             .seeks_until
             .is_none()
             .then(|| state.position.to_string());

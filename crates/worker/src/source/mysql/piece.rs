@@ -223,23 +223,16 @@ async fn rows(
     name: &str,
     pass: &mut Pass,
 ) -> Result<bool> {
-    let captured = output
-        .catalog
-        .tables
-        .get(name)
-        .filter(|table| table.problem.is_none());
-    let Some(captured) = captured.filter(|_| output.roster.copying().contains(name)) else {
+    let readable = output.readable(name);
+    let Some((captured, table)) = readable.filter(|_| output.roster.copying().contains(name))
+    else {
         return Ok(false);
     };
-    let table = captured.table(
-        output.filter.topic(&captured.rule),
-        output.config.include_types,
-    );
     let select = Select::new(captured, &table);
     // Start the query first, so that no `truncate` is published if the query is blocked.
     let mut result = in_time(async { Ok(connection.exec_iter(select.all(), ()).await?) }).await?;
     begin(output, name, &table, pass).await?;
-    output.require_truncate(name);
+    output.roster.set_clean(name, false);
     output.notes.current.1 = None;
     output.flush().await?;
     move_to_stream(output, pass);

@@ -1,34 +1,31 @@
 //! Decides where `mysql-cdc` starts, and saves how far it has come.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 
 use super::binlog::gtid::{Gtid, Gtids};
 use super::config::Config;
-use super::log::{self, Log, Start as From};
+use super::log::{self, Log, Start};
 use super::server::{self, Position, Server};
 use super::state::State;
 use super::visibility;
-use crate::connector::Context;
-use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Source, Start};
-use crate::source::event::Generation;
+use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
 use crate::source::marks::Marks;
 use crate::source::publisher::Publisher;
-use crate::source::recipe::Recipes;
-use crate::source::roster::{Policy, RENUMBERED, Roster};
+use crate::source::roster::Roster;
 use crate::source::selection::SnapshotMode;
 use crate::source::table_state::{Event, Repair, TableState};
 use crate::source::tail::Tail;
-use crate::source::verdicts::Verdicts;
 use crate::status::Status;
 
 pub(super) const UNLOGGED: &str = "the server does not log its changes: check binlog-do-db, binlog-ignore-db and log_replica_updates";
 
+#[derive(Default)]
 pub(super) struct Progress<'a> {
     /// `None` in the snapshot mode `initial_only`.
-    store: Option<Checkpoints<'a, State>>,
+    pub(super) store: Option<Checkpoints<'a, State>>,
     pub(super) saved: Checkpoint<State>,
     /// Covers what has been pushed to the publisher.
     pub(super) state: State,
@@ -38,8 +35,6 @@ pub(super) struct Progress<'a> {
     pub(super) invalid: Vec<(String, &'static str)>,
     /// The source starts at the end of the log, not at a checkpoint.
     pub(super) skips_log: bool,
-    /// Those of the checkpoint, until the roster takes them.
-    pub(super) recipes: Option<Recipes>,
 }
 
 /// What is needed to query the server about its log.
@@ -58,7 +53,7 @@ impl Database<'_> {
         };
         Ok(State {
             server: self.server.identity.clone(),
-            landmark: log::first_landmark(self.config, self.server, From::At(&start)).await?,
+            landmark: log::first_landmark(self.config, self.server, Start::At(&start)).await?,
             position,
             began_with_prepared: true,
             ..State::default()
@@ -98,7 +93,7 @@ impl Database<'_> {
         };
         let cause = if !server::gtids(self.connection, name).await?.contains(gtids) {
             "lacks transactions that the source has read"
-        } else if log::first_landmark(config, server, From::After(gtids))
+        } else if log::first_landmark(config, server, Start::After(gtids))
             .await?
             .is_none()
         {
@@ -114,28 +109,24 @@ impl Database<'_> {
 
 impl<'a> Progress<'a> {
     /// Starts at the end of the log, and saves nothing.
-    pub(super) async fn unsaved(mut database: Database<'_>) -> Result<Self> {
-        let state = database.state_at_end().await?;
-        let saved = Checkpoint::first(state.clone(), Generation::default());
-        Ok(Self {
-            store: None,
-            saved,
-            state,
-            early: None,
-            invalid: Vec::new(),
+    pub(super) async fn unsaved(mut database: Database<'_>, is_new: bool) -> Result<Self> {
+        let mut progress = Self {
+            state: database.state_at_end().await?,
             skips_log: true,
-            recipes: Some(Recipes::new()),
-        })
+            ..Self::default()
+        };
+        progress.saved.is_new = is_new;
+        Ok(progress)
     }
 
     /// Loads a checkpoint, or starts at the end of the log.
     pub(super) async fn load(
         mut store: Checkpoints<'a, State>,
-        source: &Source,
+        topics: &BTreeMap<String, String>,
         mut database: Database<'_>,
         publisher: &mut Publisher,
         status: &Status,
-    ) -> Result<Self> {
+    ) -> Result<(Self, Roster<'a>)> {
         let mut checked = store.newest().await?.map(|checkpoint| checkpoint.state);
         let mut invalid = Vec::new();
         let (mut saved, skips_log) = loop {
@@ -143,34 +134,28 @@ impl<'a> Progress<'a> {
                 Some(state) => database.obstacle(state).await?,
                 None => None,
             };
-            let fit = |checkpoint: &Checkpoint<State>, _, _: &Tail| match &obstacle {
-                Some(reason) if checked.as_ref() == Some(&checkpoint.state) => {
-                    Fit::No(reason.clone())
-                }
-                _ => Fit::Yes,
+            let fit = |checkpoint: &Checkpoint<State>, _, _: &Tail| {
+                let is_checked = checked.as_ref() == Some(&checkpoint.state);
+                obstacle.clone().filter(|_| is_checked).map(Gap::Loss)
             };
-            match store.start(source, publisher, fit).await? {
-                Start::Resume(checkpoint) if checked.as_ref() == Some(&checkpoint.state) => {
-                    break (checkpoint, false);
-                }
-                // The broker has lost records, so the server must have the log after this older one.
-                Start::Resume(checkpoint) => {
-                    publisher.resume(Marks::default());
-                    checked = Some(checkpoint.state);
-                }
-                Start::Anew(generation) => {
-                    let mut state = database.state_at_end().await?;
-                    if checked.is_some() && source.mode == SnapshotMode::Never {
-                        let cause = "the source has started over without a copy";
-                        invalid.extend(source.tables.keys().map(|it| (it.clone(), cause)));
-                    }
-                    state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
-                    break (Checkpoint::first(state, generation), true);
-                }
+            let start = store.start(topics.clone(), Traces::None, publisher, fit);
+            let (checkpoint, resumes) = start.await?;
+            if !resumes || checked.as_ref() == Some(&checkpoint.state) {
+                break (checkpoint, !resumes);
             }
+            // The broker has lost records, so the server must have the log after this older one.
+            publisher.marks = Some(Marks::default());
+            checked = Some(checkpoint.state);
         };
-        invalid.extend(store.renumbered.iter().map(|it| (it.clone(), RENUMBERED)));
-        let recipes = store.recipes(&saved).await?;
+        if skips_log {
+            if checked.is_some() && database.config.snapshot.mode == SnapshotMode::Never {
+                let cause = "the source has started over without a copy";
+                invalid.extend(topics.keys().map(|it| (it.clone(), cause)));
+            }
+            saved.state = database.state_at_end().await?;
+            saved.state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
+        }
+        let mut roster = store.roster(&saved).await?;
         let Database {
             server, connection, ..
         } = database;
@@ -210,10 +195,10 @@ impl<'a> Progress<'a> {
             early,
             invalid,
             skips_log,
-            recipes,
         };
         progress.adopt_gtids();
-        Ok(progress)
+        progress.load_tables(&mut roster);
+        Ok((progress, roster))
     }
 
     /// Records a transaction whose changes have been pushed to the publisher.
@@ -271,45 +256,23 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Whether it is time for [`Self::save_if_behind`].
+    /// Whether it is time for [`Self::save`].
     pub(super) fn take_due(&mut self) -> bool {
         self.store.as_mut().is_some_and(Checkpoints::take_due)
     }
 
-    pub(super) async fn take_requests(&mut self) -> Result<Vec<String>> {
-        match &mut self.store {
-            Some(store) => store.take_requests().await,
-            None => Ok(Vec::new()),
-        }
-    }
-
-    pub(super) fn take_lost_copies(&mut self) -> BTreeSet<String> {
-        let store = self.store.as_mut();
-        store.map(Checkpoints::take_lost_copies).unwrap_or_default()
-    }
-
-    pub(super) fn note_copy(&self, table: &str) {
-        if let Some(store) = &self.store {
-            store.note_copy(table);
-        }
-    }
-
     /// Reads the states of the tables from a checkpoint of any worker version.
-    pub(super) fn load_tables(
-        &mut self,
-        reports: (&'a Context, &'a Verdicts),
-        policy: Policy,
-    ) -> Roster<'a> {
-        let (state, recipes) = (&mut self.state, self.recipes.take());
+    fn load_tables(&mut self, roster: &mut Roster<'_>) {
+        let state = &mut self.state;
         let mut stored = state.copies.clone();
         // Older versions finished a copy in any snapshot mode.
         for copy in stored.pending.values_mut() {
-            copy.is_requested |= recipes.is_none();
+            copy.is_requested |= roster.is_upgraded;
         }
         for (table, due) in std::mem::take(&mut state.repairs) {
             stored.repairs.insert(table, Repair::At(due));
         }
-        for table in stored.stale.keys().filter(|_| recipes.is_none()) {
+        for table in stored.stale.keys().filter(|_| roster.is_upgraded) {
             stored
                 .repairs
                 .entry(table.clone())
@@ -318,35 +281,30 @@ impl<'a> Progress<'a> {
         for table in std::mem::take(&mut state.unlogged) {
             stored.block(&table, UNLOGGED);
         }
-        let mut roster = Roster::new(reports, policy, recipes);
         roster.load(stored, state.copied.clone());
         for table in &state.hidden {
             roster.apply(table, Event::Concealed);
         }
-        roster
     }
 
-    /// Makes the states of the tables a part of the next checkpoint.
-    pub(super) fn note_tables(&mut self, roster: &Roster<'_>) -> Result<()> {
-        self.state.copies = roster.stored();
-        self.state.copied = roster.names(TableState::is_copied);
-        self.state.hidden = roster.names(|state| *state == TableState::Hidden);
-        let store = self.store.as_mut();
-        store.map_or(Ok(()), |store| store.set_recipes(&roster.recipes))
-    }
-
-    pub(super) async fn save(&mut self, publisher: &mut Publisher) -> Result<()> {
-        self.saved.state.clone_from(&self.state);
-        self.save_if_behind(publisher).await
-    }
-
-    /// Also notices if the broker has lost records, so an idle source calls it too.
-    pub(super) async fn save_if_behind(&mut self, publisher: &mut Publisher) -> Result<()> {
+    /// Saves the position and the states of the tables, if that is worth it or `is_required`. It also
+    /// notices if the broker has lost records, so an idle source calls it too.
+    pub(super) async fn save(
+        &mut self,
+        roster: &Roster<'_>,
+        publisher: &mut Publisher,
+        is_required: bool,
+    ) -> Result<()> {
         publisher.flush().await?;
         let Some(store) = &mut self.store else {
             return Ok(());
         };
-        if store.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state) {
+        self.state.copies = roster.stored();
+        self.state.copied = roster.names(TableState::is_copied);
+        self.state.hidden = roster.names(|state| *state == TableState::Hidden);
+        store.set_recipes(&roster.recipes)?;
+        let is_behind = store.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state);
+        if is_required || is_behind {
             self.saved.state.clone_from(&self.state);
         }
         store.save(&mut self.saved, publisher).await.map(drop)

@@ -9,7 +9,7 @@ use mysql_async::binlog::events::{Event, GtidEvent};
 use serde::{Deserialize, Serialize};
 
 use super::binlog::effect::{Effect, Name};
-use super::binlog::event::{self, Circumstances};
+use super::binlog::event;
 use super::binlog::gtid::Gtid;
 use super::binlog::statement::Statement;
 use super::binlog::{map, rows};
@@ -31,7 +31,7 @@ pub(super) struct Entry {
 }
 
 /// Where a transaction is in the log.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Extent {
     pub(super) start: Position,
     pub(super) events: u64,
@@ -49,6 +49,7 @@ pub(super) enum End {
     },
 }
 
+#[derive(Default)]
 pub(super) struct Transaction {
     pub(super) extent: Extent,
     pub(super) gtid: Option<Gtid>,
@@ -108,11 +109,8 @@ impl Transaction {
             },
             gtid,
             entries: Some(Vec::new()),
-            bytes: 0,
-            tables: BTreeSet::new(),
-            table_ids: HashSet::new(),
-            savepoints: HashMap::new(),
             needs_commit,
+            ..Self::default()
         }))
     }
 
@@ -143,12 +141,10 @@ impl Transaction {
                 }
             }
             event::QUERY | event::COMPRESSED_QUERY | event::LOAD_DATA => {
-                let circumstances = Circumstances {
-                    charsets: &server.charsets,
-                    lowers_names: server.lowers_names,
-                    flags: event.header().flags_raw(),
-                };
-                (effects, end) = self.statement(event::statement(code, data, circumstances)?);
+                let flags = event.header().flags_raw();
+                let statement =
+                    event::statement(code, flags, data, &server.charsets, server.lowers_names)?;
+                (effects, end) = self.statement(statement);
             }
             event::COMMIT => end = Some(End::Commit),
             event::XA_PREPARE => {

@@ -133,7 +133,11 @@ impl Database for Mysql {
     }
 
     fn compared(&self, table: &str, is_equal: bool, began: Instant) {
-        self.memory.verdicts.add(table, is_equal, began);
+        self.cdc.memory.verdicts.add(table, is_equal, began);
+    }
+
+    fn identity(&self) -> &str {
+        &self.cdc.identity
     }
 }
 

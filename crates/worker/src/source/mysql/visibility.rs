@@ -20,38 +20,26 @@ const MAX_EVENTS: u32 = 5000;
 /// value, and would undo a change that the source has published already.
 pub(crate) async fn settle(connection: &mut Conn, server: &Server) -> Result<bool> {
     let mut pauses = (0..8).map(|doublings| Duration::from_millis(1 << doublings));
-    let mut pause = async || match pauses.next() {
-        Some(pause) => {
-            tokio::time::sleep(pause).await;
-            true
-        }
-        None => false,
-    };
-    if server.is_mariadb {
-        let end = log_end(connection).await?;
-        while snapshot_position(connection).await?.is_before(&end) {
-            if !pause().await {
-                return Ok(false);
-            }
-        }
-    } else if server.has_gtids {
-        // A session owns its GTID from before the log has it until its commit is visible.
-        let committing = gtids(connection, "gtid_owned").await?;
-        while !committing.is_empty() && gtids(connection, "gtid_owned").await?.overlaps(&committing)
-        {
-            if !pause().await {
-                return Ok(false);
-            }
-        }
+    // A session of MySQL owns its GTID from before the log has it until its commit is visible.
+    let (committing, end) = if server.has_gtids && !server.is_mariadb {
+        (
+            Some(gtids(connection, "gtid_owned").await?),
+            Position::default(),
+        )
     } else {
-        let end = log_end(connection).await?;
-        while is_committing(connection, server, &end).await? {
-            if !pause().await {
-                return Ok(false);
-            }
+        (None, log_end(connection).await?)
+    };
+    loop {
+        let is_pending = match &committing {
+            Some(ids) => !ids.is_empty() && gtids(connection, "gtid_owned").await?.overlaps(ids),
+            None if server.is_mariadb => snapshot_position(connection).await?.is_before(&end),
+            None => is_committing(connection, server, &end).await?,
+        };
+        match pauses.next() {
+            Some(pause) if is_pending => tokio::time::sleep(pause).await,
+            _ => return Ok(!is_pending),
         }
     }
-    Ok(true)
 }
 
 /// Like [`settle`], but waits for as long as it takes, with a warning in the status.

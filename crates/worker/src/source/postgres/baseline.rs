@@ -25,7 +25,7 @@ const MAX_LABEL_BYTES: usize = 256;
 const GONE: (i16, u32, u32) = (0, 0, 0);
 
 /// A table's catalog state when its records were last known to match the table.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     pub(crate) oid: u32,
     publication: String,
@@ -82,15 +82,10 @@ impl Baseline {
                 .collect(),
             toasts: parts.clone().map(|it| (it.oid, it.toast)).collect(),
             placement: description.placement,
-            has_problem: false,
             parts: parts.map(|it| (it.oid, (it.file, it.link))).collect(),
-            new_columns: BTreeMap::new(),
-            new_parts: BTreeMap::new(),
-            truncates: Vec::new(),
-            copy: None,
             notation: visible(table).flat_map(|it| it.notation.clone()).collect(),
-            new_labels: BTreeMap::new(),
             ancestor: ancestor.map(|it| (it.name.clone(), table.topic.clone())),
+            ..Self::default()
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use postgres_protocol::escape::escape_literal;
+use tokio::time::sleep;
 
 use super::config::Config;
 use super::connection::{Connection, LOCKED, code};
@@ -13,7 +14,7 @@ use super::pgoutput::Lsn;
 use super::publication::{self, Publication};
 use super::snapshot::Snapshot;
 use crate::source::roster::{self, Problems};
-use crate::source::selection::{Rule, Selection, Visibility, check_exclusions};
+use crate::source::selection::{Rule, check_exclusions};
 use crate::status::Status;
 
 const NO_TABLE: &str = "there is no table to capture: check schemas and the publication";
@@ -24,21 +25,11 @@ pub(crate) struct Captured {
     pub(crate) description: Description,
 }
 
-impl Captured {
-    /// Without a visible key, consumers cannot distinguish a repeated record from a second row.
-    pub(crate) fn has_visible_key(&self) -> bool {
-        let key = &self.description.key;
-        !key.is_empty()
-            && key
-                .iter()
-                .all(|it| self.rule.visibility(it) == Visibility::Visible)
-    }
-}
-
 /// The OIDs of the tables that the source has captured before, by name.
 pub(crate) type Known = BTreeMap<String, u32>;
 
 /// The result of reading the catalog once.
+#[derive(Default)]
 pub(crate) struct Survey {
     /// The end of the WAL before and after the catalog was read.
     pub(crate) between: (Lsn, Lsn),
@@ -62,7 +53,6 @@ impl Survey {
     pub(crate) async fn take(
         connection: &mut Connection,
         config: &Config,
-        selection: &Selection,
         known: &Known,
     ) -> Result<Self> {
         let before = Snapshot::take(connection).await?.flushed;
@@ -71,33 +61,36 @@ impl Survey {
             Some(publication) => publication.follows_schemas && !config.schemas.is_empty(),
             None => known.is_empty(),
         };
-        let (mut tables, mut problems) = (Vec::new(), BTreeMap::new());
+        let asks_for_all =
+            !config.schemas.is_empty() || publication.as_ref().is_some_and(|it| it.follows_schemas);
+        let selection = &config.selection;
+        let mut survey = Self {
+            publication,
+            version: connection.version,
+            ..Self::default()
+        };
         for rule in &selection.rules {
             let name = rule.name();
             let problem = format!(
                 "the table {name} does not exist, or is unlogged: create it, or correct tables"
             );
-            problems.insert(name, problem);
+            survey.problems.insert(name, problem);
         }
-        let asks_for_all =
-            !config.schemas.is_empty() || publication.as_ref().is_some_and(|it| it.follows_schemas);
-        let (mut unfit, mut left_out, mut excluded) =
-            (Problems::new(), Problems::new(), BTreeSet::new());
-        let described = describe(connection, config, &condition(config, selection)).await?;
+        let described = describe(connection, config, &condition(config)).await?;
         let published = described.iter().filter(|it| it.is_published);
         let published: BTreeSet<_> = published.map(|it| it.oid).collect();
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
-                excluded.insert((description.oid, name));
+                survey.excluded.insert((description.oid, name));
                 continue;
             };
             let name = rule.name();
             // A table that the user has removed from the publication is not added again.
             let is_successor = known
                 .get(&name)
-                .is_some_and(|oid| *oid != description.oid || publication.is_none());
-            let is_listed = problems.remove(&name).is_some();
+                .is_some_and(|oid| *oid != description.oid || survey.publication.is_none());
+            let is_listed = survey.problems.remove(&name).is_some();
             if !(is_listed || description.is_published || is_successor || takes_all) {
                 // The user may publish the partitions of a table under their own names.
                 if asks_for_all
@@ -106,58 +99,36 @@ impl Survey {
                         .iter()
                         .any(|it| published.contains(&it.oid))
                 {
-                    let harm = publication::check(
-                        &description,
-                        publication.as_ref(),
-                        config,
-                        connection.version,
-                    );
+                    let harm = survey.check(&description, config);
                     let problem =
                         harm.map_or_else(|it| it.to_string(), |()| publication::left_out(config));
-                    left_out.insert(name, problem);
+                    survey.left_out.insert(name, problem);
                 }
                 continue;
             }
             match rule.check_columns(&description.columns) {
-                Ok(()) => tables.push(Captured {
+                Ok(()) => survey.tables.push(Captured {
                     topic: selection.topic(&config.database, &rule),
                     rule,
                     description,
                 }),
                 Err(error) => {
-                    unfit.extend(
-                        description
-                            .is_published
-                            .then(|| (name.clone(), error.to_string())),
-                    );
-                    problems.insert(name, error.to_string());
+                    if description.is_published {
+                        survey.unfit.insert(name.clone(), error.to_string());
+                    }
+                    survey.problems.insert(name, error.to_string());
                 }
             }
         }
         if !selection.rules.is_empty() {
-            add_heirs(
-                connection,
-                (config, selection),
-                &mut tables,
-                &problems,
-                &mut excluded,
-            )
-            .await?;
+            add_heirs(connection, config, &mut survey).await?;
         }
-        for table in &mut tables {
+        for table in &mut survey.tables {
             let heirs = &mut table.description.heirs;
-            heirs.retain(|(heir, _)| !excluded.iter().any(|(oid, _)| oid == heir));
+            heirs.retain(|(heir, _)| !survey.excluded.iter().any(|(oid, _)| oid == heir));
         }
-        Ok(Self {
-            between: (before, Snapshot::take(connection).await?.flushed),
-            publication,
-            tables,
-            problems,
-            unfit,
-            left_out,
-            excluded,
-            version: connection.version,
-        })
+        survey.between = (before, Snapshot::take(connection).await?.flushed);
+        Ok(survey)
     }
 
     /// Adds a problem for each known table that has left the publication by becoming unlogged.
@@ -186,9 +157,9 @@ impl Survey {
         tables.filter(|table| !table.description.is_published)
     }
 
-    pub(crate) fn check(&self, table: &Captured, config: &Config) -> Result<()> {
+    pub(crate) fn check(&self, table: &Description, config: &Config) -> Result<()> {
         let publication = self.publication.as_ref();
-        publication::check(&table.description, publication, config, self.version)
+        publication::check(table, publication, config, self.version)
     }
 
     /// The tables that the settings ask for, whatever their problems are.
@@ -206,7 +177,7 @@ impl Survey {
         let refusal = |table: &Captured| {
             Some((
                 table.rule.name(),
-                self.check(table, config).err()?.to_string(),
+                self.check(&table.description, config).err()?.to_string(),
             ))
         };
         let known = self
@@ -224,11 +195,10 @@ impl Survey {
 /// its own stream, because a key is not unique across them.
 async fn add_heirs(
     connection: &mut Connection,
-    (config, selection): (&Config, &Selection),
-    tables: &mut Vec<Captured>,
-    problems: &Problems,
-    excluded: &mut BTreeSet<(u32, String)>,
+    config: &Config,
+    survey: &mut Survey,
 ) -> Result<()> {
+    let tables = &mut survey.tables;
     let mut next = 0;
     while let Some(parent) = tables.get(next) {
         next += 1;
@@ -246,11 +216,11 @@ async fn add_heirs(
             let rule = parent
                 .rule
                 .for_heir(name, &parent.topic, &parent.description.columns);
-            if selection.excludes(name.0, name.1) {
-                excluded.insert((description.oid, rule.name()));
+            if config.selection.excludes(name.0, name.1) {
+                survey.excluded.insert((description.oid, rule.name()));
                 return None;
             }
-            let is_listed = problems.contains_key(&rule.name())
+            let is_listed = survey.problems.contains_key(&rule.name())
                 || tables
                     .iter()
                     .any(|it| it.description.oid == description.oid);
@@ -280,9 +250,9 @@ fn named(rules: &[Rule]) -> String {
     format!("(n.nspname, c.relname) IN (VALUES {})", pairs.join(", "))
 }
 
-fn condition(config: &Config, selection: &Selection) -> String {
-    if !selection.rules.is_empty() {
-        return named(&selection.rules);
+fn condition(config: &Config) -> String {
+    if !config.selection.rules.is_empty() {
+        return named(&config.selection.rules);
     }
     let whole = "(NOT c.relispartition OR p.oid IS NOT NULL)";
     let schemas = config.schemas.iter().map(|name| escape_literal(name));
@@ -295,15 +265,10 @@ fn condition(config: &Config, selection: &Selection) -> String {
 /// The selected tables, for a source that cannot report problems later. It changes nothing in the database.
 pub(crate) async fn captured(
     connection: &mut Connection,
-    (status, config): (&Status, &Config),
-    selection: &Selection,
+    status: &Status,
+    config: &Config,
 ) -> Result<Vec<Captured>> {
-    let survey = take_patiently(connection, config, selection, &Known::new()).await?;
-    check_exclusions(
-        status,
-        &misspelled(connection, selection, &survey).await?,
-        false,
-    )?;
+    let survey = first_survey(connection, status, config, &Known::new()).await?;
     ensure!(
         survey.problems.is_empty(),
         roster::describe(&survey.problems)
@@ -315,31 +280,36 @@ pub(crate) async fn captured(
     Ok(survey.tables)
 }
 
-/// Fails if a table stays locked. Newer servers lock all tables of a publication to list them.
-pub(crate) async fn survey_unless_locked(
+/// Waits up to `seconds` while a table is locked. Newer servers lock all tables of a publication to list them.
+pub(crate) async fn take_patiently(
     connection: &mut Connection,
     config: &Config,
-    selection: &Selection,
+    known: &Known,
+    seconds: u32,
 ) -> Result<Survey> {
-    for _ in 0..10 {
-        match Survey::take(connection, config, selection, &Known::new()).await {
-            Err(error) if code(&error) == LOCKED => {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
+    for second in 0..seconds {
+        match Survey::take(connection, config, known).await {
+            Err(error) if code(&error) == LOCKED => sleep(Duration::from_secs(1)).await,
             result => return result,
+        }
+        if second % 10 == 0 {
+            tracing::warn!("waiting for another session to unlock a published table");
         }
     }
     bail!("another session has locked a published table: try again after the migration")
 }
 
-/// The entries of `exclude_tables` that exclude nothing. A partition goes with its parent.
-async fn misspelled(
+/// Also checks for entries of `exclude_tables` that exclude nothing. A partition goes with its parent.
+async fn first_survey(
     connection: &mut Connection,
-    selection: &Selection,
-    survey: &Survey,
-) -> Result<Vec<String>> {
+    status: &Status,
+    config: &Config,
+    known: &Known,
+) -> Result<Survey> {
+    let survey = take_patiently(connection, config, known, u32::MAX).await?;
+    let selection = &config.selection;
     if selection.excluded.is_empty() || !selection.rules.is_empty() {
-        return Ok(Vec::new());
+        return Ok(survey);
     }
     let sql = format!(
         "SELECT nspname || '.' || relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
@@ -349,29 +319,25 @@ async fn misspelled(
     let mut existing = connection.execute(&sql).await?;
     existing.extend(survey.excluded.iter().map(|(_, name)| name.clone()));
     let names = selection.excluded.iter().map(Rule::name);
-    Ok(names.filter(|name| !existing.contains(name)).collect())
+    let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
+    check_exclusions(status, &misspelled, !known.is_empty()).map(|()| survey)
 }
 
 /// Adds the tables that are required at startup to the publication, and also returns their OIDs. It fails
 /// only if the source has no table to go on with. The running source reports the others, and tries again.
 pub(crate) async fn prepare(
     connection: &mut Connection,
-    (status, config): (&Status, &Config),
-    selection: &Selection,
+    status: &Status,
+    config: &Config,
     known: &Known,
 ) -> Result<(Survey, Vec<u32>)> {
-    let survey = take_patiently(connection, config, selection, known).await?;
+    let survey = first_survey(connection, status, config, known).await?;
     let is_first = known.is_empty();
-    check_exclusions(
-        status,
-        &misspelled(connection, selection, &survey).await?,
-        !is_first,
-    )?;
     // A new table of `schemas` is added to the publication shortly after.
-    let is_required = !selection.rules.is_empty() || survey.publication.is_none();
+    let is_required = !config.selection.rules.is_empty() || survey.publication.is_none();
     let missing = survey
         .unpublished()
-        .filter(|it| is_required && survey.check(it, config).is_ok());
+        .filter(|it| is_required && survey.check(&it.description, config).is_ok());
     let mut missing: Vec<_> = missing.map(|table| &table.description).collect();
     let mut errors = Vec::new();
     if !missing.is_empty()
@@ -385,7 +351,7 @@ pub(crate) async fn prepare(
     }
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
-        let survey = take_patiently(connection, config, selection, known).await?;
+        let survey = take_patiently(connection, config, known, u32::MAX).await?;
         return Ok((survey, added));
     }
     // A source that has run must go on even without a table, or its slot would fill the disk.
@@ -400,21 +366,4 @@ pub(crate) async fn prepare(
     ensure!(has_work || errors.is_empty(), errors.join("; and "));
     ensure!(has_work, NO_TABLE);
     Ok((survey, Vec::new()))
-}
-
-async fn take_patiently(
-    connection: &mut Connection,
-    config: &Config,
-    selection: &Selection,
-    known: &Known,
-) -> Result<Survey> {
-    loop {
-        match Survey::take(connection, config, selection, known).await {
-            Err(error) if code(&error) == LOCKED => {
-                tracing::warn!("waiting for another session to unlock a published table");
-                tokio::time::sleep(Duration::from_secs(2)).await;
-            }
-            result => return result,
-        }
-    }
 }

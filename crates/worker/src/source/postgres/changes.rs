@@ -177,31 +177,23 @@ impl Changes {
                 .roster
                 .invalidate(&other, &format!("it was written to under the name {name}"));
         }
-        let rule = tables.selection.rule(&relation.schema, &relation.name);
+        let rule = config.rule(&relation.schema, &relation.name);
         let inherited = || {
             let table = tables.captured.get(&name)?;
             (table.description.oid == relation.oid).then(|| table.rule.clone())
         };
-        let rule = rule.filter(|_| config.includes_schema(&relation.schema));
         let Some(rule) = rule.or_else(inherited) else {
             return Ok(None);
         };
         tables.conceal(relation.oid, &rule);
-        if tables
-            .baselines
-            .get(&name)
-            .is_some_and(|it| it.oid != relation.oid)
-        {
+        let baseline = tables.baselines.get(&name);
+        if baseline.is_some_and(|it| it.oid != relation.oid) {
             tables
                 .roster
                 .invalidate(&name, "another table has taken its name");
         }
         // A survey would also miss a key that was changed and changed back.
-        if tables
-            .baselines
-            .get(&name)
-            .is_some_and(|it| it.has_other_key(&relation.key))
-        {
+        if baseline.is_some_and(|it| it.has_other_key(&relation.key)) {
             tables.roster.invalidate(&name, "its key was changed");
         }
         let known = tables.captured.get(&name).map(|it| &it.description);
@@ -213,7 +205,7 @@ impl Changes {
             (key, _) => key.to_vec(),
         };
         let checked = known.map_or(&[][..], |known| &known.columns);
-        let topic = tables.selection.topic(&config.database, &rule);
+        let topic = config.selection.topic(&config.database, &rule);
         let mut table = Table::new(&rule, topic, &relation.columns, &key, checked);
         if config.include_types {
             let connection = self.session.get(config).await?;
@@ -244,16 +236,10 @@ impl Changes {
 
     /// Skips a change of more than 32 MiB, if a copy can replace it without reading the large value.
     pub(crate) fn skip_large(&self, oid: u32, tables: &mut Tables<'_>) -> Result<()> {
-        let Some(Some(Streamed {
-            name,
-            relation,
-            table,
-            ..
-        })) = self.streamed.get(&oid)
-        else {
+        let Some(Some(Streamed { name, table, .. })) = self.streamed.get(&oid) else {
             return Ok(());
         };
-        if (0..relation.columns.len()).all(|index| table.needs(index)) {
+        if (0..table.width()).all(|index| table.needs(index)) {
             let error = table_error!(
                 "a change of {name} is too large, and the limit is 32 MiB: add its large column to exclude_columns"
             );

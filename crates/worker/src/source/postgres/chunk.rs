@@ -95,7 +95,8 @@ async fn read_in_transaction(
     if !is_current(connection, description).await? {
         return Ok(Read::Altered);
     }
-    let (columns, from) = (column_list(&table, description), from(description));
+    let columns = column_list(&description.columns, |index| table.needs(index));
+    let from = from(description);
     if let Some(holder) = session.0.take_if(|_| !table.has_visible_key()) {
         let mut piece = Piece::open(holder, config, description, (&columns, &from)).await?;
         let (rows, mut rest) = (piece.next(config).await?, Some(piece));
@@ -228,16 +229,16 @@ async fn layout(connection: &mut Connection, config: &Config, table: &Captured) 
     Ok(layout.with_types(types::resolve(connection, &kinds).await?))
 }
 
-fn column_list(table: &Table, description: &Description) -> String {
+/// Selects NULL in place of the columns that are not needed, so that the others keep their index.
+pub(crate) fn column_list(columns: &[String], is_needed: impl Fn(usize) -> bool) -> String {
     let expression = |(index, name): (usize, &String)| {
-        if table.needs(index) {
+        if is_needed(index) {
             escape_identifier(name)
         } else {
             "NULL".to_owned()
         }
     };
-    let columns = description.columns.iter().enumerate();
-    let list: Vec<_> = columns.map(expression).collect();
+    let list: Vec<_> = columns.iter().enumerate().map(expression).collect();
     list.join(", ")
 }
 

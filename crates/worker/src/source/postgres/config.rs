@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{number, yes};
-use crate::source::selection::Snapshot;
+use crate::source::selection::{Rule, Selection, Snapshot};
 use crate::tls::Tls;
 
 #[derive(Deserialize)]
@@ -46,6 +46,9 @@ pub(crate) struct Config {
     pub(crate) replay_window_secs: u64,
     #[serde(default = "number::<{ 512 << 20 }>")]
     replay_window_bytes: u64,
+    /// What `tables`, `exclude_tables` and `topic_routing` say.
+    #[serde(skip)]
+    pub(crate) selection: Selection,
 }
 
 impl Config {
@@ -63,8 +66,10 @@ impl Config {
     }
 
     /// `schemas` selects tables only where `tables` does not.
-    pub(crate) fn includes_schema(&self, schema: &String) -> bool {
-        !self.tables.is_empty() || self.schemas.is_empty() || self.schemas.contains(schema)
+    pub(crate) fn rule(&self, schema: &String, table: &str) -> Option<Rule> {
+        let has_schema = self.schemas.is_empty() || self.schemas.contains(schema);
+        let rule = self.selection.rule(schema, table);
+        rule.filter(|_| has_schema || !self.tables.is_empty())
     }
 }
 

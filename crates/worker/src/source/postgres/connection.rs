@@ -8,12 +8,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Header, Message};
 use postgres_protocol::message::frontend;
+use rivven_broker_client::net::Stream;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Mutex;
 
 use crate::error::table_error;
-use crate::net::Stream;
 use crate::source::table::{Cell, Row};
 
 const MAX_MESSAGE_BYTES: usize = 32 << 20;

@@ -203,21 +203,13 @@ impl Copier {
         tables.progress.show(chunk.snapshot.flushed.max(pushed));
         let generation = tables.progress.current.generation;
         self.pass.move_to(generation.position(&position));
-        let current = |tables: &Tables<'_>| {
-            tables
-                .roster
-                .state(&name)
-                .copy()
-                .cloned()
-                .unwrap_or_default()
-        };
-        let mut pending = current(tables);
-        if pending.cursor.is_none() || !chunk.table.has_visible_key() {
-            if let Some(copy) = tables.roster.copy_mut(&name) {
-                self.pass.replaces = !std::mem::take(&mut copy.is_clean);
-            }
+        let old = tables.roster.state(&name).copy();
+        let begins = old.is_none_or(|it| it.cursor.is_none()) || !chunk.table.has_visible_key();
+        let mut id = old.and_then(|it| it.id.clone());
+        if begins {
+            self.pass.replaces = !old.is_some_and(|it| it.is_clean);
+            tables.roster.set_clean(&name, false);
             tables.roster.apply(&name, Event::CopyBegan);
-            pending = current(tables);
             // After a kill, the next run must know that consumers have an empty table.
             let saved = tables.progress.store.saved();
             let saved = saved.and_then(|state| state.copies.pending.get(&name));
@@ -225,15 +217,16 @@ impl Copier {
                 tables.save(publisher).await?;
             }
             if self.pass.replaces {
-                tables.progress.store.note_copy(&name);
+                tables.roster.note_copy(&name);
             }
-            pending.id = chunk.table.begin_copy(&mut self.pass, publisher).await?;
+            id = chunk.table.begin_copy(&mut self.pass, publisher).await?;
         }
-        self.pass.mark(pending.id.clone());
+        self.pass.mark(id.clone());
+        let mut rows = tables.roster.state(&name).copy().map_or(0, |it| it.rows);
         let count = || {
-            pending.rows += 1;
+            rows += 1;
             if let Some(copy) = &mut context.status.lock().copy {
-                copy.rows = pending.rows;
+                copy.rows = rows;
             }
         };
         let result = chunk
@@ -249,14 +242,13 @@ impl Copier {
         }
         self.failures.remove(&name);
         tables.progress.current.state.position = Some(pushed);
-        pending.cursor = chunk.cursor;
-        if pending.cursor.is_some() {
+        if chunk.cursor.is_some() {
             if let Some(copy) = tables.roster.copy_mut(&name) {
-                *copy = pending;
+                (copy.id, copy.rows, copy.cursor) = (id, rows, chunk.cursor);
             }
         } else {
-            tracing::info!("copied {} rows of {name}", pending.rows);
-            if !tables.captured[&name].has_visible_key()
+            tracing::info!("copied {rows} rows of {name}");
+            if !chunk.table.has_visible_key()
                 && let Some(baseline) = tables.baselines.get_mut(&name)
             {
                 baseline.copy = Some(chunk.snapshot);
@@ -317,18 +309,15 @@ impl Copier {
     /// Brings the status up to date.
     pub(crate) fn report(&self, tables: &Tables<'_>) {
         let name = self.job.as_ref().map(|job| &job.name);
-        let copy = name.or_else(|| tables.pending().next()).and_then(|name| {
-            let mut copy = tables.roster.progress(name)?;
-            copy.estimated_rows = tables.captured.get(name)?.description.estimated_rows;
-            copy.waiting_for = match &self.job {
-                Some(job) => job.waiting_for.clone(),
-                None if self.failures.contains_key(name) => Some("a retry after last_error".into()),
-                None => None,
-            };
-            Some(copy)
-        });
-        let mut report = tables.context.status.lock();
-        (report.copy, report.stale_tables) = (copy, tables.roster.stale_tables());
+        let name = name.or_else(|| tables.pending().next());
+        let name = name.filter(|it| tables.captured.contains_key(*it));
+        let rows = name.and_then(|it| tables.captured[it].description.estimated_rows);
+        let has_failed = name.is_some_and(|it| self.failures.contains_key(it));
+        let waiting_for = match &self.job {
+            Some(job) => job.waiting_for.clone(),
+            None => has_failed.then(|| "a retry after last_error".into()),
+        };
+        tables.roster.report(name, rows, waiting_for);
     }
 }
 

@@ -8,11 +8,11 @@ use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
+use rivven_broker_client::net::{self, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::config::Config;
 use super::connection::{Connection, Purpose, code};
-use crate::net::{self, Stream};
 use crate::source::address;
 use crate::tls::Mode;
 
@@ -48,13 +48,9 @@ impl Connection {
             ];
             let advice = match code(&error) {
                 // PgBouncer refuses the startup settings with this error code.
-                "08P01" => Some(POOLER.to_owned()),
-                "" => None,
-                _ => address::line_break(&login),
+                "08P01" => POOLER.to_owned(),
+                code => address::advice(!code.is_empty(), &login, "database, user and password"),
             };
-            let advice = advice
-                .as_deref()
-                .unwrap_or("check host, port, database, user and password");
             error.context(format!("cannot connect to PostgreSQL; {advice}"))
         })
     }

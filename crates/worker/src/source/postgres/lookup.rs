@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::backend::DataRowBody;
 
 use super::chunk;
@@ -76,25 +75,17 @@ impl Lookup<'_, '_> {
         };
         let key: Vec<_> = description.key.iter().map(value).collect::<Option<_>>()?;
         // A column that was dropped since must not make the query fail.
-        let expression = |(index, name): (usize, &String)| {
-            let is_dropped = description.attribute(name).is_none()
-                && self
-                    .tables
-                    .baselines
-                    .get(self.name)
-                    .is_some_and(|it| it.has_had(name));
-            if self.table.needs(index) && !is_dropped {
-                escape_identifier(name)
-            } else {
-                "NULL".to_owned()
-            }
+        let baseline = self.tables.baselines.get(self.name);
+        let is_dropped = |name| {
+            description.attribute(name).is_none() && baseline.is_some_and(|it| it.has_had(name))
         };
-        let list: Vec<_> = columns.iter().enumerate().map(expression).collect();
+        let is_needed = |index| self.table.needs(index) && !is_dropped(&columns[index]);
+        let list = chunk::column_list(columns, is_needed);
         let (from, condition) = (
             chunk::from(description),
             chunk::compare_key(description, "=", &key),
         );
-        let sql = format!("SELECT {} {from}{condition} LIMIT 1", list.join(", "));
+        let sql = format!("SELECT {list} {from}{condition} LIMIT 1");
         (description.oid == self.relation.oid && !key.is_empty()).then_some(sql)
     }
 }

@@ -29,62 +29,62 @@ mod verify;
 mod watch;
 mod window;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use self::catalog::{Known, Survey};
+use self::catalog::Known;
 use self::config::Config;
 use self::connection::{Connection, Purpose};
 use self::progress::{Progress, Shared};
 use self::tables::Tables;
-use super::checkpoint::{self, Checkpoints};
+use super::cdc::{Cdc, Memory};
+use super::checkpoint::Checkpoints;
 use super::publisher::{Publisher, Target};
-use super::selection::{Rule, Selection, SnapshotMode, parse_rules};
-use super::watchdog::Watchdog;
+use super::selection::{Selection, SnapshotMode, parse_rules};
+use super::watchdog;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 const MEASUREMENTS_PER_CONNECTION: usize = 15;
 
 pub(crate) struct Postgres {
-    target: Target,
+    cdc: Cdc,
     config: Config,
-    selection: Selection,
-    /// Some copies begin once for each start of the worker, not after each error.
-    is_first_attempt: AtomicBool,
     shared: Shared,
 }
 
 impl Postgres {
-    pub(crate) fn new(target: Target, config: Config) -> Result<Self> {
+    pub(crate) fn new(target: Target, mut config: Config) -> Result<Self> {
         let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '_');
         ensure!(
             (1..=63).contains(&config.slot_name.len()) && config.slot_name.chars().all(is_allowed),
             "slot_name is invalid: use up to 63 lower-case letters, digits and underscores"
         );
         let schema = config.schemas.first().map_or("public", String::as_str);
-        let selection = Selection::new(
+        config.selection = Selection::new(
             parse_rules(&config.tables, Some(schema))?,
             parse_rules(&config.exclude_tables, Some(schema))?,
             config.topic_routing.as_ref().unwrap_or(&target.topic),
         )?;
-        Ok(Self {
+        let cdc = Cdc {
+            identity: [&*target.topic, &config.database, &config.slot_name].join("\0"),
             target,
+            selection: config.selection.fingerprint(&config.schemas),
+            mode: config.snapshot.mode,
+            skip_failing_tables: config.skip_failing_tables,
+            include_types: config.include_types,
+            connect_timeout_secs: config.connect_timeout_secs,
+            memory: Memory::default(),
+        };
+        Ok(Self {
+            cdc,
             config,
-            selection,
-            is_first_attempt: true.into(),
             shared: Shared::default(),
         })
-    }
-
-    /// Distinguishes this source's checkpoints from those of other sources with the same name.
-    fn identity(&self) -> [String; 3] {
-        let config = &self.config;
-        [&self.target.topic, &config.database, &config.slot_name].map(String::clone)
     }
 
     /// Also returns when the server has started.
@@ -108,19 +108,20 @@ impl Postgres {
         let config = &self.config;
 
         slot::require_primary(&mut connection).await?;
-        let mut store = Checkpoints::open(context, &self.shared.memory, &self.identity()).await?;
+        let mut store = Checkpoints::open(context, &self.cdc).await?;
         let known = match store.newest().await? {
             Some(newest) => tables::known(&store.attachment(&newest).await?.unwrap_or_default()),
             None => Known::new(),
         };
         // The publication comes first, because a slot cannot decode changes that are older than it.
-        let settings = (&*context.status, config);
         let (survey, added) =
-            catalog::prepare(&mut connection, settings, &self.selection, &known).await?;
+            catalog::prepare(&mut connection, &context.status, config, &known).await?;
         publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
-            (store, &self.shared),
-            (context, config, &self.selection),
+            &self.shared,
+            context,
+            config,
+            store,
             &survey.tables,
             &mut connection,
             publisher,
@@ -129,19 +130,14 @@ impl Postgres {
         connection.close().await?;
 
         let baselines = progress.store.attachment(&progress.current).await?;
-        let recipes = progress.store.recipes(&progress.current).await?;
+        let roster = progress.store.roster(&progress.current).await?;
         let copied = &mut progress.current.state.copied;
         let has_started_over = baselines.is_none() && copied.is_empty();
         // Newly published tables have missed changes, which a checkpoint without baselines cannot show.
         copied.retain(|oid| !added.contains(oid));
-        let stored = (baselines.unwrap_or_default(), recipes);
-        let mut tables = Tables::new(
-            (context, config, &self.selection),
-            progress,
-            stored,
-            &survey,
-        );
-        tables.begin(survey, self.is_first_attempt.load(Ordering::Relaxed))?;
+        let baselines = baselines.unwrap_or_default();
+        let mut tables = Tables::new(context, config, progress, roster, baselines);
+        tables.begin(survey)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
             for name in known.keys() {
                 tables
@@ -151,7 +147,7 @@ impl Postgres {
         }
         tables.take_requests().await?;
         tables.save(publisher).await?;
-        self.is_first_attempt.store(false, Ordering::Relaxed);
+        self.cdc.memory.has_started.store(true, Ordering::Relaxed);
         Ok(tables)
     }
 }
@@ -160,9 +156,9 @@ impl Postgres {
 impl Connector for Postgres {
     async fn run(&self, context: &Context) -> Result<()> {
         context.status.lock().log_position = None;
-        let mut publisher = Publisher::open_checked(context, &self.target).await?;
+        let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
-            let copy = once::copy(context, &self.config, &self.selection, &mut publisher);
+            let copy = once::copy(context, &self.config, &mut publisher);
             let copied = context.stop.run_until_cancelled(copy).await;
             return copied.unwrap_or(Ok(()));
         }
@@ -182,12 +178,9 @@ impl Connector for Postgres {
                 None => Ok(()),
             }
         };
-        Watchdog::new(
-            context,
-            self.target.ordering,
-            self.config.connect_timeout_secs,
-        )
-        .guard(work, || probe::observe(&self.config, &started))
+        watchdog::guard(context, &self.cdc, work, || {
+            probe::observe(&self.config, &started)
+        })
         .await
     }
 
@@ -213,36 +206,6 @@ impl Connector for Postgres {
             }
             timeout(QUERY_TIMEOUT, connection.close()).await??;
         }
-    }
-
-    async fn allow_start_over(&self, context: &Context) -> Result<()> {
-        checkpoint::allow_start_over(context, &self.identity()).await
-    }
-
-    async fn request_copy(&self, context: &Context, table: &str) -> Result<()> {
-        let rules = &self.selection.rules;
-        ensure!(
-            !self.is_finite(),
-            "the mode initial_only takes no requests: run the worker again"
-        );
-        let is_meant = |rule: &Rule| rule.name() == table || rule.table == table;
-        if !rules.is_empty() && !rules.iter().any(is_meant) {
-            // Only the database knows the tables that inherit from the listed ones.
-            let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-            let survey = Survey::take(
-                &mut connection,
-                &self.config,
-                &self.selection,
-                &Known::new(),
-            )
-            .await?;
-            connection.close().await?;
-            ensure!(
-                survey.tables.iter().any(|it| is_meant(&it.rule)),
-                "the source has no table {table}: name one of its tables as schema.table"
-            );
-        }
-        checkpoint::request_copy(context, &self.identity(), table).await
     }
 
     fn database(&self) -> Option<&dyn crate::database::Database> {

@@ -17,7 +17,6 @@ use crate::source::copy::ChunkRows;
 use crate::source::event::Pass;
 use crate::source::marks::Check;
 use crate::source::publisher::Publisher;
-use crate::source::selection::Selection;
 use crate::status::{CopyProgress, State};
 
 /// No later change repairs a row that moves between chunks, so all chunks share one snapshot. The
@@ -25,11 +24,10 @@ use crate::status::{CopyProgress, State};
 pub(crate) async fn copy(
     context: &Context,
     config: &Config,
-    selection: &Selection,
     publisher: &mut Publisher,
 ) -> Result<()> {
     let mut holder = Connection::open(config, Purpose::Queries).await?;
-    let tables = catalog::captured(&mut holder, (&context.status, config), selection).await?;
+    let tables = catalog::captured(&mut holder, &context.status, config).await?;
     publisher.database = server::database_id(&mut holder, config).await?;
     let export = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()";
     let shared = holder.execute(export).await?.concat();
@@ -93,7 +91,6 @@ pub(crate) async fn copy(
     }
     session.close().await;
     holder.close().await?;
-    publisher.flush().await?;
     publisher.check(Check::Full).await?;
     context.status.lock().copy = None;
     Ok(())

@@ -11,7 +11,7 @@ use super::super::change::{Cell, Change, Row};
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// A position in the WAL.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Lsn(pub(crate) u64);
 
 impl Lsn {
@@ -34,7 +34,7 @@ impl std::fmt::Display for Lsn {
     }
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Relation {
     pub(crate) oid: u32,
     pub(crate) schema: String,
@@ -144,25 +144,24 @@ pub(crate) fn decode_head(mut input: &[u8]) -> Result<Message<'_>> {
 }
 
 fn relation(input: &mut &[u8]) -> Result<Relation> {
-    let (oid, schema, name) = (input.try_get_u32()?, string(input)?, string(input)?);
+    let mut relation = Relation {
+        oid: input.try_get_u32()?,
+        schema: string(input)?,
+        name: string(input)?,
+        ..Relation::default()
+    };
     let identity = input.try_get_u8()?;
-    let (mut columns, mut types, mut key) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..input.try_get_u16()? {
         let (flags, column) = (input.try_get_u8()?, string(input)?);
-        types.push((input.try_get_u32()?, input.try_get_i32()?));
+        relation
+            .types
+            .push((input.try_get_u32()?, input.try_get_i32()?));
         if flags & 1 == 1 && identity != b'f' {
-            key.push(column.clone());
+            relation.key.push(column.clone());
         }
-        columns.push(column);
+        relation.columns.push(column);
     }
-    Ok(Relation {
-        oid,
-        schema,
-        name,
-        columns,
-        types,
-        key,
-    })
+    Ok(relation)
 }
 
 fn row<'a>(input: &mut &'a [u8]) -> Result<Row<'a>> {

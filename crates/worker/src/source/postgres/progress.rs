@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,11 +15,11 @@ use super::server::{self, Identity, Server};
 use super::slot::{self, Slot};
 use super::window::{Signature, Window, is_from_window};
 use crate::connector::Context;
-use crate::source::checkpoint::{Checkpoint, Checkpoints, Fit, Memory, Source, Start, Traces};
+use crate::lock::Lock;
+use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
 use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
 use crate::source::roster::Stored;
-use crate::source::selection::Selection;
 use crate::source::tail::Tail;
 
 /// Older worker versions wrote neither `position` nor `server`.
@@ -54,17 +53,12 @@ pub(crate) struct State {
 /// The state that is kept when the source restarts within the process.
 #[derive(Default)]
 pub(crate) struct Shared {
-    pub(crate) memory: Memory,
     published: AtomicU64,
     /// [`State::shown`] with its generation, including what no checkpoint has.
-    shown: Mutex<Option<(Generation, Lsn)>>,
+    shown: Lock<Option<(Generation, Lsn)>>,
 }
 
 impl Shared {
-    fn shown(&self) -> MutexGuard<'_, Option<(Generation, Lsn)>> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// At the last check, the broker had every change before this position.
     pub(crate) fn published(&self) -> Lsn {
         Lsn(self.published.load(Ordering::Relaxed))
@@ -73,7 +67,7 @@ impl Shared {
 
 pub(crate) struct Progress<'a> {
     pub(crate) store: Checkpoints<'a, State>,
-    pub(crate) shared: &'a Shared,
+    shared: &'a Shared,
     window: Window,
     pub(crate) current: Checkpoint<State>,
     /// Every transaction before this position has been pushed to the publisher.
@@ -83,8 +77,10 @@ pub(crate) struct Progress<'a> {
 impl<'a> Progress<'a> {
     /// Loads a checkpoint, and makes sure that the slot exists.
     pub(crate) async fn load(
-        (mut store, shared): (Checkpoints<'a, State>, &'a Shared),
-        (context, config, selection): (&Context, &Config, &Selection),
+        shared: &'a Shared,
+        context: &Context,
+        config: &Config,
+        mut store: Checkpoints<'a, State>,
         tables: &[Captured],
         connection: &mut Connection,
         publisher: &mut Publisher,
@@ -102,15 +98,8 @@ impl<'a> Progress<'a> {
             Some(_) => Traces::Possible,
             None => Traces::None,
         };
-        let source = Source {
-            mode: config.snapshot.mode,
-            tables: tables
-                .iter()
-                .map(|it| (it.rule.name(), it.topic.clone()))
-                .collect(),
-            selection: selection.fingerprint(&config.schemas),
-            traces,
-        };
+        let topic = |it: &Captured| (it.rule.name(), it.topic.clone());
+        let topics = tables.iter().map(topic).collect();
         let confirmed = confirmed(slot);
         let fit = |checkpoint: &Checkpoint<State>, is_rebuilt, tail: &Tail| {
             fit(
@@ -120,16 +109,13 @@ impl<'a> Progress<'a> {
                 (&config.slot_name, confirmed),
             )
         };
-        let mut current = match store.start(&source, publisher, fit).await? {
-            Start::Resume(checkpoint) => checkpoint,
-            Start::Anew(generation) => Checkpoint::first(State::default(), generation),
-        };
+        let (mut current, _) = store.start(topics, traces, publisher, fit).await?;
         let confirmed = if let Some(confirmed) = confirmed {
             confirmed
         } else {
             // Save first, or after a kill the new slot would seem to match a checkpoint without
             // position.
-            store.abandon(State::default(), publisher).await?;
+            store.abandon(publisher).await?;
             slot::create(connection, context, config, tables).await?;
             self::confirmed(slot::find(connection, config).await?)
                 .context("the new slot is gone: check who drops it")?
@@ -158,7 +144,7 @@ impl<'a> Progress<'a> {
     pub(crate) fn show(&mut self, end: Lsn) {
         if self.current.state.shown < Some(end) {
             self.current.state.shown = Some(end);
-            let mut remembered = self.shared.shown();
+            let mut remembered = self.shared.shown.lock();
             *remembered = (*remembered).max(Some((self.current.generation, end)));
         }
     }
@@ -217,7 +203,8 @@ fn shown(
     server: &Server,
 ) -> Option<Lsn> {
     let remembered = shared
-        .shown()
+        .shown
+        .lock()
         .filter(|it| it.0 == checkpoint.generation)
         .map(|it| it.1);
     // Without a failover, a higher position can only be that of another source with the same tables.
@@ -240,32 +227,35 @@ fn fit(
     is_rebuilt: bool,
     server: &Server,
     (slot, confirmed): (&str, Option<Lsn>),
-) -> Fit {
+) -> Option<Gap> {
+    let loss = |reason: &str| Some(Gap::Loss(reason.to_owned()));
     let state = &checkpoint.state;
     if !state.has_slot {
-        return Fit::StartingOver;
+        return Some(Gap::StartingOver);
     }
     let Some(confirmed) = confirmed else {
-        return Fit::No(format!("the slot {slot} was dropped or invalidated"));
+        return loss(&format!("the slot {slot} was dropped or invalidated"));
     };
     let Some((position, origin)) = state.position.zip(state.server.as_ref()) else {
         // Older worker versions confirmed each change at once, and saved no position to compare with.
         return if is_rebuilt || is_from_window(confirmed) {
-            Fit::No("the broker is back at an earlier state".to_owned())
+            loss("the broker is back at an earlier state")
         } else {
-            Fit::Yes
+            None
         };
     };
     if !server.continues(origin, position) {
-        return Fit::No("the database is another one, or back at an earlier state".to_owned());
+        return loss("the database is another one, or back at an earlier state");
     }
     if shown.is_some_and(|shown| !server.continues(origin, shown)) {
-        return Fit::No("the database lacks changes that were published, as after a failover to a standby that was behind".to_owned());
+        return loss(
+            "the database lacks changes that were published, as after a failover to a standby that was behind",
+        );
     }
     if confirmed > position && !Signature::of(checkpoint.generation, position).is_on(confirmed) {
-        return Fit::No(format!(
+        return loss(&format!(
             "the slot {slot} is ahead of the checkpoint (after a restore of the broker, or a new slot)"
         ));
     }
-    Fit::Yes
+    None
 }

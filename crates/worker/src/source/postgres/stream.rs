@@ -52,7 +52,7 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     copier.report(&tables);
     let connection = open(&tables).await?;
     let feedback = Feedback::new(connection.writer.clone());
-    let watcher = Watcher::new(config, tables.selection, tables::known(&tables.baselines));
+    let watcher = Watcher::new(config, tables::known(&tables.baselines));
     let (sender, surveys) = mpsc::channel(1);
     let mut stream = Stream {
         connection,

@@ -11,9 +11,8 @@ use super::progress::{Progress, State};
 use super::publication;
 use crate::connector::Context;
 use crate::source::publisher::Publisher;
-use crate::source::recipe::{Recipe, Recipes};
-use crate::source::roster::{Policy, RENUMBERED, Roster};
-use crate::source::selection::{Rule, Selection, SnapshotMode};
+use crate::source::roster::Roster;
+use crate::source::selection::{Rule, SnapshotMode};
 use crate::source::table_state::{Event, TableState};
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
@@ -21,7 +20,6 @@ pub(crate) type Baselines = BTreeMap<String, Baseline>;
 pub(crate) struct Tables<'a> {
     pub(crate) context: &'a Context,
     pub(crate) config: &'a Config,
-    pub(crate) selection: &'a Selection,
     pub(crate) progress: Progress<'a>,
     pub(crate) roster: Roster<'a>,
     /// The captured tables by `stream` name, as of the last survey of the catalog.
@@ -41,21 +39,15 @@ pub(crate) fn known(baselines: &Baselines) -> Known {
 
 impl<'a> Tables<'a> {
     pub(crate) fn new(
-        (context, config, selection): (&'a Context, &'a Config, &'a Selection),
-        mut progress: Progress<'a>,
-        (baselines, recipes): (Baselines, Option<Recipes>),
-        survey: &Survey,
+        context: &'a Context,
+        config: &'a Config,
+        progress: Progress<'a>,
+        roster: Roster<'a>,
+        baselines: Baselines,
     ) -> Self {
-        let policy = Policy {
-            mode: config.snapshot.mode,
-            skips: config.skip_failing_tables,
-        };
-        let mut roster = Roster::new((context, &progress.shared.memory.verdicts), policy, recipes);
-        load(&mut roster, &mut progress.current.state, &baselines, survey);
         Self {
             context,
             config,
-            selection,
             repeated: progress.store.tail.positions.keys().cloned().collect(),
             progress,
             roster,
@@ -67,44 +59,33 @@ impl<'a> Tables<'a> {
     }
 
     /// Loads the tables at startup. Baselines are compared only when the stream has caught up.
-    pub(crate) fn begin(&mut self, mut survey: Survey, is_first_attempt: bool) -> Result<()> {
+    pub(crate) fn begin(&mut self, mut survey: Survey) -> Result<()> {
+        let state = &mut self.progress.current.state;
+        load(&mut self.roster, state, &self.baselines, &survey);
         // This cannot wait for the next survey, because the stream passes over their changes from now on.
-        let (names, config, selection) = (survey.names(), self.config, self.selection);
+        let names = survey.names();
         self.roster.deselect(|name, rule| {
-            let is_selected = |rule: &Rule| {
-                selection.rule(&rule.schema, &rule.table).is_some()
-                    && config.includes_schema(&rule.schema)
-            };
+            let is_selected = |it: &Rule| self.config.rule(&it.schema, &it.table).is_some();
             names.contains(name) || rule.is_none_or(is_selected)
         });
-        self.roster.require(std::mem::take(&mut survey.unfit))?;
-        if is_first_attempt {
-            self.roster.start();
-        }
+        self.roster.start(std::mem::take(&mut survey.unfit))?;
         self.note_exclusions(&survey);
         survey.tables.retain(|it| it.description.is_published);
         let is_new = std::mem::take(&mut self.progress.current.is_new);
         for table in &survey.tables {
-            let name = table.rule.name();
             if !is_new {
                 self.notice_heir(table);
-                if is_first_attempt && config.snapshot.mode == SnapshotMode::Always {
-                    self.roster.invalidate(&name, "the snapshot mode is always");
-                }
             }
             self.capture(table, &survey);
-            if let Some(copy) = self.roster.copy_mut(&name) {
-                copy.is_clean = is_new;
-            }
+            self.roster.plan(&table.rule.name(), is_new);
         }
         let tables = survey.tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
         for name in std::mem::take(&mut self.progress.current.state.misnamed) {
             self.invalidate_misnamed(&name);
         }
-        for name in std::mem::take(&mut self.progress.store.renumbered) {
-            self.roster.invalidate(&name, RENUMBERED);
-        }
+        let is_captured = |name: &str| self.baselines.contains_key(name);
+        self.progress.store.repair(&mut self.roster, is_captured);
         Ok(())
     }
 
@@ -112,7 +93,8 @@ impl<'a> Tables<'a> {
     fn note_exclusions(&mut self, survey: &Survey) {
         let excluded = &mut self.progress.current.state.excluded;
         excluded.retain(|(oid, name)| {
-            self.selection
+            self.config
+                .selection
                 .excluded
                 .iter()
                 .any(|rule| rule.name() == *name)
@@ -124,12 +106,12 @@ impl<'a> Tables<'a> {
     /// Hides a table that was excluded under another name, unless the user has listed it.
     pub(crate) fn conceal(&mut self, oid: u32, rule: &Rule) {
         let mut excluded = self.progress.current.state.excluded.iter();
-        let is_listed = !self.selection.rules.is_empty() && rule.ancestor.is_none();
+        let is_listed = !self.config.selection.rules.is_empty() && rule.ancestor.is_none();
         let name = rule.name();
         if !is_listed && excluded.any(|(known, _)| *known == oid) {
             self.roster.apply(&name, Event::Concealed);
-        } else if self.roster.is_hidden(&name) {
-            self.roster.forget(&name);
+        } else {
+            self.roster.reveal(&name);
         }
     }
 
@@ -169,9 +151,8 @@ impl<'a> Tables<'a> {
         self.conceal(table.description.oid, &table.rule);
         let baseline = self.baselines.entry(name.clone());
         baseline.or_insert_with(|| Baseline::of(table, survey));
-        let recipe = Recipe::new(&table.rule, table.topic.clone(), self.config.include_types);
         self.roster
-            .capture(&name, recipe, &table.description.columns);
+            .capture(&table.rule, table.topic.clone(), &table.description.columns);
         self.roster.apply(&name, Event::Found);
     }
 
@@ -274,11 +255,6 @@ impl<'a> Tables<'a> {
     /// Schedules the copies that the user or a comparison has requested, or that are due.
     pub(crate) async fn take_requests(&mut self) -> Result<()> {
         self.roster.tick(|name| self.captured.contains_key(name));
-        for name in self.progress.store.take_lost_copies() {
-            if self.baselines.contains_key(&name) && !self.roster.is_hidden(&name) {
-                self.request(&name);
-            }
-        }
         for request in self.progress.store.take_requests().await? {
             let schema = self.config.schemas.first().map_or("public", String::as_str);
             let names = [request.clone(), format!("{schema}.{request}")];
@@ -288,17 +264,12 @@ impl<'a> Tables<'a> {
                 ));
                 continue;
             };
-            self.request(name);
+            let oid = self.captured.get(name).map(|it| it.description.oid);
+            let excluded = &mut self.progress.current.state.excluded;
+            excluded.retain(|(known, _)| Some(*known) != oid);
+            self.roster.request(name);
         }
         Ok(())
-    }
-
-    fn request(&mut self, name: &str) {
-        let oid = self.captured.get(name).map(|it| it.description.oid);
-        let excluded = &mut self.progress.current.state.excluded;
-        excluded.retain(|(known, _)| Some(*known) != oid);
-        self.roster.apply(name, Event::Requested);
-        self.progress.store.note_copy(name);
     }
 
     /// The tables that need a copy and can be read.

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::connection::Connection;
-use crate::source::types::ColumnType;
+use crate::column_type::ColumnType;
 
 /// A domain or an array. Arrays that are not written with commas count as text.
 #[derive(Deserialize)]

@@ -4,18 +4,20 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::escape::escape_literal;
 
 use super::Postgres;
-use super::catalog::{self, Captured};
+use super::catalog::{self, Captured, Known};
 use super::connection::{Connection, Purpose, cells};
 use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
 use super::pgoutput::Lsn;
 use super::{chunk, reading, snapshot};
+use crate::connector::Connector;
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
 use crate::source::copy::{ChunkRows, rest_after};
 use crate::source::roster::Problems;
+use crate::source::selection::Rule;
 use crate::source::table::Cell;
 
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
@@ -29,7 +31,7 @@ impl Database for Postgres {
     async fn tables(&self) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         let mut survey =
-            catalog::survey_unless_locked(&mut connection, &self.config, &self.selection).await?;
+            catalog::take_patiently(&mut connection, &self.config, &Known::new(), 4).await?;
         let problems = survey.all_problems(&self.config);
         survey
             .tables
@@ -119,11 +121,34 @@ impl Database for Postgres {
         let first = snapshot::Snapshot::take(&mut reader).await?;
         read_in_chunks(&mut reader, (table, &description), &key, visit).await?;
         reader.close().await?;
-        Ok(Some(for_records(&first)))
+        Ok(Some(Box::new(move |xid| first.sees(xid))))
+    }
+
+    async fn check_request(&self, table: &str) -> Result<()> {
+        let rules = &self.config.selection.rules;
+        ensure!(
+            !self.is_finite(),
+            "the mode initial_only takes no requests: run the worker again"
+        );
+        let is_meant = |rule: &Rule| rule.name() == table || rule.table == table;
+        if !rules.is_empty() && !rules.iter().any(is_meant) {
+            // Only the database knows the tables that inherit from the listed ones.
+            let (tables, problems) = self.tables().await?;
+            let mut names = tables.iter().map(|it| &it.name).chain(problems.keys());
+            ensure!(
+                names.any(|it| it == table || it.ends_with(&format!(".{table}"))),
+                "the source has no table {table}: name one of its tables as schema.table"
+            );
+        }
+        Ok(())
     }
 
     fn compared(&self, table: &str, is_equal: bool, began: Instant) {
-        self.shared.memory.verdicts.add(table, is_equal, began);
+        self.cdc.memory.verdicts.add(table, is_equal, began);
+    }
+
+    fn identity(&self) -> &str {
+        &self.cdc.identity
     }
 }
 
@@ -139,17 +164,14 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
     reader.execute(&begin).await.context(UNREADABLE)?;
     let snapshot = snapshot::Snapshot::take(reader).await?;
     let filter = table.row_filter.as_deref().unwrap_or("true");
-    let query = format!(
-        "SELECT {} FROM {} WHERE {filter}",
-        column_list(table),
-        table.sql_name
-    );
+    let columns = chunk::column_list(&table.columns, |_| true);
+    let query = format!("SELECT {columns} FROM {} WHERE {filter}", table.sql_name);
     reader.start(&query).await?;
     while let Some(row) = reader.next_row().await.context(UNREADABLE)? {
         visit(&cells(&row)?.iter().map(Cell::text).collect::<Vec<_>>())?;
     }
     reader.execute("COMMIT").await?;
-    Ok(for_records(&snapshot))
+    Ok(Box::new(move |xid| snapshot.sees(xid)))
 }
 
 /// `key` has the positions of the key in the table's columns.
@@ -165,7 +187,8 @@ async fn read_in_chunks(
     else {
         return Ok(());
     };
-    let select = format!("SELECT {} {}", column_list(table), chunk::from(description));
+    let columns = chunk::column_list(&table.columns, |_| true);
+    let select = format!("SELECT {columns} {}", chunk::from(description));
     let (mut after, mut limit) = (None::<Vec<String>>, ChunkRows::default());
     loop {
         let (started, mut rows, mut bytes) = (Instant::now(), 0, 0);
@@ -190,21 +213,5 @@ async fn read_in_chunks(
         }
         limit.adapt(rows, bytes);
         rest_after(started.elapsed()).await;
-    }
-}
-
-fn column_list(table: &Table) -> String {
-    let names = table.columns.iter().map(|it| escape_identifier(it));
-    names.collect::<Vec<_>>().join(", ")
-}
-
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "records have the lower half of an ID"
-)]
-fn for_records(snapshot: &snapshot::Snapshot) -> Snapshot {
-    Snapshot {
-        next: snapshot.next as u32,
-        running: snapshot.open.iter().map(|id| *id as u32).collect(),
     }
 }

@@ -13,7 +13,6 @@ use super::login::Lazy;
 use super::publication;
 use super::snapshot::Snapshot;
 use crate::connector::Context;
-use crate::source::selection::Selection;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PUBLISHING: Duration = Duration::from_secs(10);
@@ -23,7 +22,6 @@ const SHUTTING_DOWN: &str = "57P03";
 
 pub(crate) struct Watcher<'a> {
     config: &'a Config,
-    selection: &'a Selection,
     session: Lazy,
     known: Known,
     /// The transactions that had ended at the last survey.
@@ -33,10 +31,9 @@ pub(crate) struct Watcher<'a> {
 }
 
 impl<'a> Watcher<'a> {
-    pub(crate) fn new(config: &'a Config, selection: &'a Selection, known: Known) -> Self {
+    pub(crate) fn new(config: &'a Config, known: Known) -> Self {
         Self {
             config,
-            selection,
             session: Lazy::default(),
             known,
             surveyed: None,
@@ -105,9 +102,9 @@ impl<'a> Watcher<'a> {
 
     async fn survey(&mut self) -> Result<Survey> {
         let connection = self.session.get(self.config).await?;
-        let mut survey = Survey::take(connection, self.config, self.selection, &self.known).await?;
+        let mut survey = Survey::take(connection, self.config, &self.known).await?;
         // A listed table is missed anyway.
-        if self.selection.rules.is_empty() {
+        if self.config.selection.rules.is_empty() {
             survey.add_unlogged(connection, &self.known).await?;
         }
         Ok(survey)
@@ -124,7 +121,7 @@ impl<'a> Watcher<'a> {
             let mut entry = earlier.remove(&description.oid).unwrap_or(first);
             if now >= entry.0 {
                 let connection = self.session.get(self.config).await?;
-                entry = match survey.check(table, self.config) {
+                entry = match survey.check(description, self.config) {
                     Ok(()) => {
                         let added =
                             publication::add(connection, self.config, &[description], false).await;

@@ -6,11 +6,10 @@ mod queue;
 mod recovery;
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use chrono::{DateTime, Utc};
 use rivven_protocol::BatchRecord;
 use serde::Deserialize;
@@ -20,8 +19,8 @@ pub(crate) use self::encoder::{Encoder, MAX_RECORD_BYTES};
 use self::pool::{Pool, State};
 use self::queue::MAX_CHAIN;
 use self::recovery::Recovery;
-use super::marks::{Check, Marks};
-use crate::broker::{Broker, Partition, check_topic_name};
+use super::marks::{self, Check, Marks};
+use crate::broker::{Broker, Partition, check_topic_name, numbered};
 use crate::connector::Context;
 use crate::pack;
 
@@ -99,8 +98,9 @@ pub(crate) struct Publisher {
     /// When the database logged the last change in the buffer.
     logged_at: Option<DateTime<Utc>>,
     flushed_at: Instant,
-    /// Detects lost records. Set only for a source that can publish them again.
-    marks: Option<Marks>,
+    /// Detects lost records. Set only for a source that can publish them again. They may be saved only
+    /// right after [`Self::check`].
+    pub(crate) marks: Option<Marks>,
 }
 
 impl Publisher {
@@ -136,39 +136,17 @@ impl Publisher {
         Ok(publisher)
     }
 
-    /// Continues after the records of a checkpoint.
-    pub(crate) fn resume(&mut self, marks: Marks) {
-        self.marks = Some(marks);
-    }
-
-    /// The marks of the published records. They may be saved only right after [`Self::check`].
-    pub(crate) fn marks(&self) -> Option<&Marks> {
-        self.marks.as_ref()
-    }
-
-    pub(crate) fn take_shared(&mut self) -> HashMap<Partition, Range<u64>> {
-        self.marks
-            .as_mut()
-            .map(Marks::take_shared)
-            .unwrap_or_default()
-    }
-
-    /// Flushes. Fails if the broker is unavailable, or has lost records.
+    /// Flushes. Fails if the broker is unavailable, or has lost records. The source then restarts at an
+    /// earlier checkpoint.
     pub(crate) async fn check(&mut self, check: Check) -> Result<()> {
         self.flush().await?;
-        match &mut self.marks {
-            Some(marks) => {
-                marks
-                    .check(&mut *self.pool.broker.lock().await, check)
-                    .await
-            }
-            None => Ok(()),
+        let broker = &mut *self.pool.broker.lock().await;
+        if let Some(marks) = &mut self.marks
+            && let Some(partition) = marks.find_loss(broker, check).await?
+        {
+            bail!(marks::lost(&partition));
         }
-    }
-
-    /// The source's setting `ordering`, which applies until [`Self::set_order`].
-    pub(crate) fn ordering(&self) -> Order {
-        self.ordering
+        Ok(())
     }
 
     /// Sets the order for the next records. If it changes, they wait for all earlier records.
@@ -178,8 +156,9 @@ impl Publisher {
         }
     }
 
-    /// Makes the next [`Self::flush`] report the time since `logged_at` as the lag.
-    pub(crate) fn measure_lag_from(&mut self, logged_at: DateTime<Utc>) {
+    /// Prepares for a change from the database's log. The next [`Self::flush`] reports its age as the lag.
+    pub(crate) fn follow_log(&mut self, logged_at: DateTime<Utc>) {
+        self.set_order(self.ordering);
         self.logged_at = Some(logged_at);
     }
 
@@ -286,20 +265,15 @@ impl Publisher {
 
     /// Prepares the first record of a topic, and returns its partitions.
     async fn begin(&mut self, topic: &str) -> Result<Arc<[Partition]>> {
-        let count = self.partitions(topic).await?;
+        let partitions: Arc<[_]> = numbered(topic, self.partitions(topic).await?).collect();
         if self.order == Order::Packed {
             self.allow_packs(topic).await?;
         }
         if let Some(marks) = &self.marks {
             self.recovery
-                .outwait_earlier_run(&self.pool, marks, topic, count)
+                .outwait_earlier_run(&self.pool, marks, &partitions)
                 .await;
         }
-        let partition = |index| Partition {
-            topic: topic.to_owned(),
-            index,
-        };
-        let partitions: Arc<[_]> = (0..count).map(partition).collect();
         self.used.insert(topic.to_owned(), partitions.clone());
         Ok(partitions)
     }

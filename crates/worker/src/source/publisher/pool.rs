@@ -4,7 +4,7 @@
 //! So the rate grows with the number of requests in flight.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::queue::{Batch, Queue};
 use crate::broker::{Broker, Share};
 use crate::connector::Context;
+use crate::lock::Lock;
 use crate::pack::pack;
 use crate::source::marks::Receipt;
 
@@ -76,7 +77,7 @@ pub(super) struct Pool {
     pub(super) broker: tokio::sync::Mutex<Broker>,
     /// Notified when a request ends.
     pub(super) changed: Notify,
-    state: Mutex<State>,
+    state: Lock<State>,
     share: Share,
     closed: CancellationToken,
 }
@@ -89,7 +90,7 @@ impl Pool {
             context: context.clone(),
             broker: broker.into(),
             changed: Notify::new(),
-            state: Mutex::default(),
+            state: Lock::default(),
             share: Share::new(context.config.broker.max_connections),
             closed,
         });
@@ -98,7 +99,7 @@ impl Pool {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -238,6 +239,10 @@ async fn publish(
     let (connection, first) = broker
         .publish_once(&batch.partition, records.clone())
         .await?;
-    let receipt = Receipt::new(&batch.partition, connection, first, records);
-    Ok(receipt)
+    Ok(Receipt {
+        partition: batch.partition.clone(),
+        connection,
+        offsets: first..first + records.len() as u64,
+        crc: records.last().map_or(0, |it| crc32fast::hash(&it.value)),
+    })
 }

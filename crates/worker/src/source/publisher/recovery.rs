@@ -47,17 +47,12 @@ impl Recovery {
         &mut self,
         pool: &Pool,
         marks: &Marks,
-        topic: &str,
-        count: u32,
+        partitions: &[Partition],
     ) {
         if self.started.elapsed() > EARLIER_RUN_LIMIT {
             return;
         }
-        let partition = |index| Partition {
-            topic: topic.to_owned(),
-            index,
-        };
-        let partitions: HashSet<_> = (0..count).map(partition).collect();
+        let partitions: HashSet<_> = partitions.iter().cloned().collect();
         let expected = partitions.iter().map(|it| marks.end(it)).collect();
         // Ignore an error here, because the first batch gets the same error and is retried.
         let _ = settle(pool, &partitions, expected, &mut self.polls_at_start).await;

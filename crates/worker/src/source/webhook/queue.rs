@@ -1,6 +1,5 @@
 //! Publishes the records of concurrent requests together, and reports the result to each request.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -10,6 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::connector::Context;
+use crate::lock::Lock;
 use crate::source::publisher::{Order, Publisher, Route, Target};
 use crate::status::State;
 
@@ -27,14 +27,14 @@ struct Entry {
 
 pub(super) struct Queue {
     /// Closed while nothing can be published, so that requests do not wait then.
-    sender: Mutex<mpsc::UnboundedSender<Entry>>,
+    sender: Lock<mpsc::UnboundedSender<Entry>>,
     limit: Duration,
 }
 
 impl Queue {
     pub(super) fn new(limit: Duration) -> Self {
         Self {
-            sender: Mutex::new(mpsc::unbounded_channel().0),
+            sender: Lock::new(mpsc::unbounded_channel().0),
             limit,
         }
     }
@@ -47,9 +47,8 @@ impl Queue {
             confirm,
             _memory: memory,
         };
-        let sender = self.sender.lock().map(|sender| sender.clone()).ok();
-        sender.is_some_and(|sender| sender.send(entry).is_ok())
-            && timeout(self.limit, confirmed).await == Ok(Ok(()))
+        let is_queued = self.sender.lock().send(entry).is_ok();
+        is_queued && timeout(self.limit, confirmed).await == Ok(Ok(()))
     }
 
     /// Runs until the worker stops. It handles errors itself, because the port must stay open.
@@ -81,7 +80,7 @@ impl Queue {
         // Concurrent requests have no order.
         publisher.set_order(Order::Any);
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        *self.sender.lock().unwrap_or_else(PoisonError::into_inner) = sender;
+        *self.sender.lock() = sender;
         context.status.set(State::Running);
 
         let (mut batch, mut turn) = (Vec::new(), 0);

@@ -1,8 +1,7 @@
 //! Warns while a source refuses every request, because only the sender sees the responses.
 
-use std::sync::{Mutex, PoisonError};
-
 use super::outcome::Outcome;
+use crate::lock::Lock;
 use crate::status::Status;
 
 const REASON: &str = "RequestsRefused";
@@ -14,7 +13,7 @@ pub(super) const HANDSHAKE: &str =
 
 /// The number of refusals since the last published request.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<u64>);
+pub(super) struct Refusals(Lock<u64>);
 
 impl Refusals {
     pub(super) fn note(&self, outcome: Outcome, status: &Status) {
@@ -47,7 +46,7 @@ impl Refusals {
     }
 
     pub(super) fn add(&self, cause: &str, status: &Status) {
-        let mut count = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.0.lock();
         *count += 1;
         // Only once, so that strangers cannot keep changing the status.
         if *count == IN_A_ROW {
@@ -57,7 +56,7 @@ impl Refusals {
     }
 
     fn reset(&self, status: &Status) {
-        let mut count = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.0.lock();
         *count = 0;
         status.set_warning(REASON, None);
     }

@@ -1,6 +1,5 @@
 //! Turns a request into a record, unless it fails a check or exceeds a limit.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -18,6 +17,7 @@ use super::challenge::Challenges;
 use super::config::{Config, header_name};
 use super::envelope::Envelope;
 use super::outcome::Outcome;
+use crate::lock::Lock;
 use crate::status::Status;
 
 const UNMARKED: &str = "compressed bodies are published as they are, without a mark: set decompress: true to unpack gzip, keep_headers: [Content-Encoding] to mark them, or decompress: false if readers expect them";
@@ -39,7 +39,7 @@ pub(super) struct Checks {
     /// The time between requests at the configured rate. `None` if there is no rate limit.
     interval: Option<Duration>,
     /// The time until which requests have used up the rate.
-    used_until: Mutex<Instant>,
+    used_until: Lock<Instant>,
 }
 
 impl Checks {
@@ -54,7 +54,7 @@ impl Checks {
             decompress: config.decompress,
             envelope: Envelope::new(config)?,
             interval: Duration::from_secs(1).checked_div(config.requests_per_second),
-            used_until: Mutex::new(Instant::now()),
+            used_until: Lock::new(Instant::now()),
         })
     }
 
@@ -134,8 +134,7 @@ impl Checks {
         let Some(interval) = self.interval else {
             return true;
         };
-        let used_until = self.used_until.lock();
-        let mut used_until = used_until.unwrap_or_else(PoisonError::into_inner);
+        let mut used_until = self.used_until.lock();
         let now = Instant::now();
         let next = now.max(*used_until) + interval;
         let is_within = next <= now + Duration::from_secs(1);

@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 
 use self::binlog::charset::{Charset, Charsets};
 use self::binlog::effect::Session;
-use self::binlog::event::{self, Circumstances};
+use self::binlog::event;
 use self::binlog::gtid::{Gtid, Gtids};
 use self::binlog::map::{self, TableMap};
 use self::binlog::rows::{self, Rows};
@@ -33,15 +33,7 @@ const SESSION: Session<'_> = Session {
 /// Decodes an event in every way that applies, and returns how many values it has.
 fn decode(code: u8, data: &[u8], table: &[u8], is_mariadb: bool) -> anyhow::Result<usize> {
     let charsets = &Charsets::default();
-    let _ = event::statement(
-        code,
-        data,
-        Circumstances {
-            charsets,
-            lowers_names: true,
-            flags: 0,
-        },
-    );
+    let _ = event::statement(code, 0, data, charsets, true);
     let _ = (
         event::prepared(data),
         Gtid::of_mariadb(1, data),

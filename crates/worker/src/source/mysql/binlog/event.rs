@@ -24,19 +24,13 @@ pub(crate) const TAGGED_GTID: u8 = 42;
 pub(crate) const MARIADB_GTID: u8 = 162;
 pub(crate) const COMPRESSED_QUERY: u8 = 165;
 
-/// The server settings and event flags that are needed to parse a statement.
-#[derive(Clone, Copy)]
-pub(crate) struct Circumstances<'a> {
-    pub(crate) charsets: &'a Charsets,
-    pub(crate) lowers_names: bool,
-    /// The flags in the event's header.
-    pub(crate) flags: u16,
-}
-
+/// `code` and `flags` are from the event's header.
 pub(crate) fn statement(
     code: u8,
+    flags: u16,
     data: &[u8],
-    circumstances: Circumstances<'_>,
+    charsets: &Charsets,
+    lowers_names: bool,
 ) -> Result<Statement> {
     let mut reader = Reader(data);
     reader.take(8)?;
@@ -52,7 +46,7 @@ pub(crate) fn statement(
         _ => reader.0.into(),
     };
     // Statements that the server generates are UTF-8, whatever the client's character set.
-    let charset = || collation.and_then(|id| circumstances.charsets.of_collation(id));
+    let charset = || collation.and_then(|id| charsets.of_collation(id));
     let sql = match str::from_utf8(&bytes) {
         Ok(sql) => sql.into(),
         Err(_) => match charset() {
@@ -63,8 +57,8 @@ pub(crate) fn statement(
     let session = Session {
         schema: &schema,
         sql_mode,
-        lowers_names: circumstances.lowers_names,
-        uses_temporary_table: circumstances.flags & 4 != 0,
+        lowers_names,
+        uses_temporary_table: flags & 4 != 0,
     };
     Ok(statement::parse(&sql, session))
 }

@@ -1,0 +1,40 @@
+//! What the sources of both databases have in common, for as long as the process runs.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+
+use super::event::Generation;
+use super::lost_copies::CopyTimes;
+use super::publisher::Target;
+use super::selection::SnapshotMode;
+use super::verdicts::Verdicts;
+use crate::lock::Lock;
+
+pub(crate) struct Cdc {
+    pub(super) target: Target,
+    /// Separates the checkpoints of sources of the same name that share a broker.
+    pub(super) identity: String,
+    /// The fingerprint of the settings that select tables.
+    pub(super) selection: u32,
+    pub(super) mode: SnapshotMode,
+    pub(super) skip_failing_tables: bool,
+    pub(super) include_types: bool,
+    pub(super) connect_timeout_secs: u64,
+    pub(super) memory: Memory,
+}
+
+/// What a source keeps when it restarts after an error, also if the broker has lost checkpoints.
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// Some copies begin once for each start of the worker, not after each error.
+    pub(super) has_started: AtomicBool,
+    /// The generation of the last saved checkpoint.
+    pub(super) generation: Lock<Option<Generation>>,
+    pub(super) copies: CopyTimes,
+    pub(super) verdicts: Verdicts,
+    /// Why a new source waits. Each retry would otherwise search the topics again.
+    pub(super) overlap: OnceLock<String>,
+    /// The topics of the tables that have got records of another database since their last copy.
+    pub(super) overlapping: Lock<BTreeMap<String, String>>,
+}

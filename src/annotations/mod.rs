@@ -83,6 +83,8 @@ annotations! {
         "hashes of the proxy's losses that were recorded, so that none returns once it is acknowledged";
     MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
         "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
+    PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "names and patterns of the topics that may hold packed changes, by the namespace of their source";
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,
         "requests a rebuild, up to a time or `latest`";
     REBUILD_STATE: Json = "rivven.io/rebuild-state", on "RivvenCluster", Record, copied,

@@ -1,44 +1,116 @@
 //! Finds the topics that may hold packs, which are records with many changes of a CDC source.
+//!
+//! Packs outlast the setting, the source and its connect. So the cluster has a record of their topics,
+//! until a person confirms that the last pack is gone.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::ResourceExt;
 use rivven_fsm::connect::Subscription;
+use serde_json::{Value, json};
 
-use super::cluster_ref::may_manage;
-use crate::api::RivvenConnect;
+use super::cluster_ref::{allows, may_manage};
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::connectors::SourceConnector;
+use crate::api::{RivvenCluster, RivvenConnect};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::executor::Executor;
 
-/// Says which source may have written packs to the topic, and when that is over.
-pub(crate) fn in_topic(caches: &Caches, cluster: (&str, &str), topic: &str) -> Option<String> {
-    let describe = |connect: &RivvenConnect| {
+/// Names and patterns of topics, by the namespace of the connect that wrote to them.
+type Record = BTreeMap<String, Vec<String>>;
+
+const PACKED: Annotation<Json<Record>> = annotations::PACKED_TOPICS.holding();
+const SETTING: &str = "pack_changes";
+/// All annotations of the cluster share 256 KiB, which a connect must not be able to fill.
+const MAX_BYTES: usize = 32 << 10;
+
+/// Says why the topic may hold packs, and how to confirm that it has none.
+pub(crate) fn in_topic(caches: &Caches, target: (&str, &str), topic: &str) -> Option<String> {
+    let found = caches.clusters.get(target.0, target.1)?;
+    let cluster = found.0.as_ref().ok()?;
+    // A team must not get the objects of another one refused by naming its topic.
+    let writes = |namespace: &str, topics: &[String]| {
+        Subscription::new("", topics, None).reads(topic)
+            && may_manage(caches, cluster, namespace, topic)
+    };
+    let removal = |connect: &RivvenConnect| {
         let ObjectKey {
             namespace, name, ..
         } = ObjectKey::of(connect);
-        if connect.spec.cluster_ref.target(namespace) != cluster {
+        if connect.spec.cluster_ref.target(namespace) != target {
             return None;
         }
-        let source = connect.spec.sources.iter().find(|it| packs(it, topic))?;
+        // The value `false` and a disabled source count too, because their packs can be older than the record.
+        let packs = |it: &&SourceConnector| {
+            it.config.contains_key(SETTING) && writes(namespace, &it.destinations())
+        };
+        let source = &connect.spec.sources.iter().find(packs)?.name;
         Some(format!(
-            "the topic {topic} may hold packed changes of the source {} of RivvenConnect {namespace}/{name}, until pack_changes is removed there",
-            source.name
+            "remove {SETTING} from the source {source} of RivvenConnect {namespace}/{name}, and "
         ))
     };
-    let found = caches
-        .connects
-        .select_all(|found| found.0.as_ref().ok().and_then(describe).is_some());
-    let connects = found.iter().filter_map(|found| found.0.as_ref().ok());
-    // A team must not get the objects of another one refused by naming its topic.
-    let may_write = |connect: &&RivvenConnect| {
-        let namespace = ObjectKey::of(*connect).namespace;
-        caches.is_cluster(cluster.0, cluster.1, |it| {
-            may_manage(caches, it, namespace, topic)
-        })
-    };
-    connects.filter(may_write).filter_map(describe).min()
+    let connects = caches.connects.select_all(|_| true);
+    let removals = connects
+        .iter()
+        .filter_map(|it| removal(it.0.as_ref().ok()?));
+    let is_recorded = recorded(cluster)
+        .iter()
+        .any(|(namespace, topics)| writes(namespace, topics));
+    let removal = removals.min().or(is_recorded.then(String::new))?;
+    let (namespace, name) = target;
+    Some(format!(
+        "the topic {topic} may hold packed changes (to end that, {removal}when the last pack has expired, run `kubectl -n {namespace} annotate rivvencluster {name} {PACKED}-`)"
+    ))
 }
 
-/// The value `false` and a disabled source count too, because the topic keeps earlier packs.
-fn packs(source: &SourceConnector, topic: &str) -> bool {
-    source.config.contains_key("pack_changes")
-        && Subscription::new("", &source.destinations(), None).reads(topic)
+fn recorded(cluster: &RivvenCluster) -> Record {
+    cluster.annotations().load(PACKED).unwrap_or_default()
+}
+
+/// Returns the patch that adds the topics of a connect's packing sources to the record, if that lacks any.
+pub(crate) fn missing_record(caches: &Caches, connect: &RivvenConnect) -> Option<Value> {
+    let own = ObjectKey::of(connect).namespace;
+    let (namespace, name) = connect.spec.cluster_ref.target(own);
+    let found = caches.clusters.get(namespace, name)?;
+    let cluster = found.0.as_ref().ok().filter(|it| allows(it, own))?;
+    let packs = |it: &&SourceConnector| it.enabled && it.config.get(SETTING) == Some(&json!(true));
+    let sources = connect.spec.sources.iter().filter(packs);
+    let mut missing: BTreeSet<_> = sources.flat_map(SourceConnector::destinations).collect();
+    let mut record = recorded(cluster);
+    let topics = record.entry(own.to_owned()).or_default();
+    for topic in &*topics {
+        missing.remove(topic);
+    }
+    if missing.is_empty() {
+        return None;
+    }
+    topics.extend(missing);
+    let annotations = PACKED.patch(Some(&record));
+    // With the version, neither another connect's topics are overwritten, nor do confirmed ones return.
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    (annotations.to_string().len() <= MAX_BYTES).then(|| json!({ "metadata": metadata }))
+}
+
+/// Writes [`missing_record`].
+pub(crate) async fn record(
+    executor: &Executor,
+    caches: &Caches,
+    connect: &RivvenConnect,
+) -> StepResult {
+    executor.ensure_leader()?;
+    let patch = missing_record(caches, connect)
+        .ok_or_else(|| StepError::conflict("the cluster has changed"))?;
+    let (namespace, name) = connect
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(connect).namespace);
+    executor
+        .merge::<RivvenCluster>(namespace, name, patch)
+        .await?;
+    Ok(format!(
+        "topics with packed changes recorded on RivvenCluster {namespace}/{name}"
+    ))
 }

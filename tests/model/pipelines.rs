@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::connects::CONNECTS;
-use crate::support::{TOPICS, World, connect, one_of_each, topic_of_x};
+use crate::support::{CLUSTERS, TOPICS, World, connect, one_of_each, topic_of_x};
 
 const CHECKPOINT: &str = "rivven-connect-state.db.1";
 /// 2001-09-09T01:46:40Z
@@ -91,7 +91,7 @@ mod long {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn packs_refuse_compaction_and_other_workers_until_the_setting_is_removed() {
+    async fn packs_refuse_compaction_and_other_workers_until_a_person_confirms_their_end() {
         let (world, mut spec) = (one_of_each().await, postgres("shop"));
         let compacted = json!({ "config": { "cleanupPolicy": "compact" } });
         world
@@ -105,26 +105,37 @@ mod long {
         let mut other = connect(&json!({ "sinks": [sink("earliest", "t")] }));
         other["metadata"]["name"] = json!("other");
         world.apply(other);
+        let is_refused = async |expected: bool| {
+            world.pass(400).await;
+            assert_eq!(world.phase(TOPICS, "t.first"), "Ready");
+            let sink = &world.status(CONNECTS, "other")["connectors"][0];
+            for status in [sink, &world.status(TOPICS, "t.later")] {
+                let command = "annotate rivvencluster x rivven.io/packed-topics-`";
+                assert_eq!(
+                    status["message"].to_string().contains(command),
+                    expected,
+                    "{status}"
+                );
+            }
+            assert_eq!(sink["state"] == "Running", !expected);
+            assert_eq!(world.fleet.topics().contains_key("t.later"), !expected);
+        };
+        let confirm = || world.annotate(CLUSTERS, "x", "rivven.io/packed-topics", None);
+        // This is too early, so the record returns.
+        confirm();
         for setting in [Some(true), Some(false), None] {
             let config = spec["sources"][0]["config"].as_object_mut().unwrap();
             config.remove("pack_changes");
             config.extend(setting.map(|it| ("pack_changes".to_owned(), json!(it))));
             apply(&world, spec.clone()).await;
-            world.pass(400).await;
+            is_refused(true).await;
             let own = &world.status(CONNECTS, "p")["connectors"];
             assert_eq!([0, 1].map(|n| &own[n]["state"]), ["Running"; 2]);
-            assert_eq!(world.phase(TOPICS, "t.first"), "Ready");
-            let sink = &world.status(CONNECTS, "other")["connectors"][0];
-            for status in [sink, &world.status(TOPICS, "t.later")] {
-                let is_refused = status["message"].to_string().contains("pack_changes");
-                assert_eq!(is_refused, setting.is_some(), "{status}");
-            }
-            assert_eq!(sink["state"] == "Running", setting.is_none());
-            assert_eq!(
-                world.fleet.topics().contains_key("t.later"),
-                setting.is_none()
-            );
         }
+        world.delete(CONNECTS, "p");
+        is_refused(true).await;
+        confirm();
+        is_refused(false).await;
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use chrono::{DateTime, Utc};
 use futures::future::join_all;
 use rivven_protocol::{BatchRecord, MessageData, Request, Response};
 use rivven_test_support::proxy::Proxy;
+use rivven_test_support::wait::in_time;
 use rivven_test_support::{bounds, wire};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -326,10 +327,24 @@ impl Site {
         insert(&self.database, table, rows);
         let (started, before) = (Instant::now(), self.broker.process.cpu_seconds());
         let worker = self.worker(&source, &sinks);
-        worker.processed("in", rows.into()).await;
+        // The usual wait pauses for up to a tenth of the time so far, which would count as the worker's.
+        let processed = async || worker.reports("in", |_| true).await["events_processed"].as_u64();
+        in_time(async {
+            while processed().await < Some(rows.into()) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        })
+        .await;
         let seconds = started.elapsed().as_secs_f64();
+        let request = wire::bounds(table, 0);
+        let Response::OffsetBounds {
+            latest: records, ..
+        } = self.broker.request(request).await
+        else {
+            panic!("no bounds of {table}")
+        };
         println!(
-            "{table}: {rows} rows in {seconds:.2} s; CPU of the worker {:.2} s, of the broker {:.2} s",
+            "{table}: {rows} rows in {records} records and {seconds:.2} s; CPU of the worker {:.2} s, of the broker {:.2} s",
             worker.process.cpu_seconds(),
             self.broker.process.cpu_seconds() - before
         );
@@ -442,7 +457,7 @@ mod long {
                 [0, 1, 2].map(|at| median(results.iter().map(|it| it[at])));
             holds &= ratio >= target && peak_mib.max(large_mib) < MAX_PACKING_MIB;
             ordered = if is_copy { ordered } else { plain };
-            lines.push(format!("| {name} | {plain:.0}/s | {packed:.0}/s | {ratio:.1} | {peak_mib} MiB | {large_mib} MiB |"));
+            lines.push(format!("| {name} | {plain:.0}/s | {packed:.0}/s | {ratio:.2} | {peak_mib} MiB | {large_mib} MiB |"));
         }
         let mut times = Vec::new();
         for pair in 0..pairs {

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 pub(crate) const MAX_BYTES: usize = 64 << 10;
 const START: &[u8] = br#"{"rivven_pack":1,"changes":["#;
 const END: &[u8] = b"]}";
+pub(crate) const EMPTY_BYTES: usize = START.len() + END.len();
 /// The header in which an unpacked change has its place in the pack.
 const INDEX: &str = "rivven-index";
 
@@ -32,14 +33,19 @@ fn parts(change: &BatchRecord) -> [&[u8]; 5] {
     [b"{\"key\":", key, b",\"value\":", &change.value, b"},"]
 }
 
+/// The bytes that a change takes in a pack.
+pub(crate) fn size(change: &BatchRecord) -> usize {
+    parts(change).iter().map(|it| it.len()).sum()
+}
+
 /// Joins neighbours into packs of at most `limit` bytes. A change that finds no company stays as it is.
 /// Keys and values must be JSON.
 pub(crate) fn pack(mut changes: &[BatchRecord], limit: usize) -> Vec<BatchRecord> {
     let mut records = Vec::new();
     while let Some(first) = changes.first() {
-        let mut bytes = START.len() + END.len();
+        let mut bytes = EMPTY_BYTES;
         let fits = |change: &&BatchRecord| {
-            bytes += parts(change).iter().map(|it| it.len()).sum::<usize>();
+            bytes += size(change);
             bytes <= limit
         };
         let count = changes.iter().take_while(fits).count().max(1);

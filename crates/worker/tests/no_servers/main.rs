@@ -4,8 +4,15 @@
 #[path = "../servers/support/rendered.rs"]
 mod rendered;
 
+mod batches;
 mod configuration;
 mod operator;
 mod pgoutput;
 mod statements;
 mod table_states;
+
+// What the worker's queue imports, in `batches`.
+use rivven_broker_client as broker;
+#[path = "../../src/pack.rs"]
+#[expect(dead_code, reason = "the worker uses the rest")]
+mod pack;

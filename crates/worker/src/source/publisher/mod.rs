@@ -290,7 +290,7 @@ impl Publisher {
         } else {
             let limit = settings.get("max.message.bytes");
             let limit = limit.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX);
-            let limits = &mut self.pool.lock().pack_bytes;
+            let limits = &mut self.pool.lock().queue.pack_bytes;
             limits.insert(topic.to_owned(), limit.min(pack::MAX_BYTES));
         }
         Ok(())
@@ -351,7 +351,7 @@ fn should_refill(state: &State) -> bool {
 
 fn is_below_percent(state: &State, percent: usize) -> bool {
     let mut records = BUFFER_RECORDS.max(RECORDS_PER_REQUEST * state.in_flight);
-    if !state.pack_bytes.is_empty() {
+    if !state.queue.pack_bytes.is_empty() {
         records *= PACKED_BUFFER;
     }
     state.queue.records < records * percent / 100

@@ -3,7 +3,6 @@
 //! The broker syncs the records of a request one by one, but those of several requests together.
 //! So the rate grows with the number of requests in flight.
 
-use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -31,8 +30,6 @@ const LARGE_REQUEST: usize = 512 << 10;
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct State {
     pub(super) queue: Queue,
-    /// The topics that get packs, and how large those may be.
-    pub(super) pack_bytes: HashMap<String, usize>,
     /// If false, queued records are held back until more arrive.
     pub(super) is_sending: bool,
     /// After a failure, only `retries` are sent. A failed batch blocks its chains, so nothing overtakes
@@ -182,10 +179,9 @@ impl Pool {
 
     /// Sends a batch on the `extra` connection, or on the source's own if that is `None`.
     async fn send(self: Arc<Self>, mut extra: Option<Box<Broker>>, batch: Batch) {
-        let limit = self.lock().pack_bytes.get(&batch.partition.topic).copied();
         let result = match &mut extra {
-            Some(broker) => publish(broker, &batch, limit).await,
-            None => publish(&mut *self.broker.lock().await, &batch, limit).await,
+            Some(broker) => publish(broker, &batch).await,
+            None => publish(&mut *self.broker.lock().await, &batch).await,
         };
         let mut state = self.lock();
         state.in_flight -= 1;
@@ -229,12 +225,8 @@ impl Pool {
     }
 }
 
-async fn publish(
-    broker: &mut Broker,
-    batch: &Batch,
-    pack_bytes: Option<usize>,
-) -> anyhow::Result<Receipt> {
-    let packed = pack_bytes.map(|limit| pack(&batch.records, limit));
+async fn publish(broker: &mut Broker, batch: &Batch) -> anyhow::Result<Receipt> {
+    let packed = batch.pack_bytes.map(|limit| pack(&batch.records, limit));
     let records = packed.as_ref().unwrap_or(&batch.records);
     let (connection, first) = broker
         .publish_once(&batch.partition, records.clone())

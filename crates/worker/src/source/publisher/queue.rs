@@ -7,6 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use rivven_protocol::BatchRecord;
 
 use crate::broker::Partition;
+use crate::pack;
 
 /// The broker needs about a second to store a chain of this length.
 pub(super) const MAX_CHAIN: usize = 500;
@@ -20,12 +21,27 @@ pub(super) struct Batch {
     pub(super) partition: Partition,
     pub(super) records: Vec<BatchRecord>,
     pub(super) bytes: usize,
+    /// How large its packs may be, if its topic gets any.
+    pub(super) pack_bytes: Option<usize>,
+    /// The bytes that are free in its last pack.
+    room: usize,
     numbers: Vec<u64>,
     chains: Vec<u64>,
 }
 
 impl Batch {
+    /// A full batch still fills its last pack, because the broker needs as long for a half-empty one.
+    fn takes(&self, record: &BatchRecord) -> bool {
+        (self.records.len() < MAX_CHAIN && self.bytes < BATCH_BYTES)
+            || pack::size(record) <= self.room
+    }
+
     fn add(&mut self, (number, record): Numbered) {
+        if let Some(limit) = self.pack_bytes {
+            let needed = pack::size(&record);
+            let in_next = limit.saturating_sub(pack::EMPTY_BYTES + needed);
+            self.room = self.room.checked_sub(needed).unwrap_or(in_next);
+        }
         self.bytes += size(&record);
         self.numbers.push(number);
         self.records.push(record);
@@ -49,6 +65,8 @@ struct Chains {
 
 #[derive(Default)]
 pub(super) struct Queue {
+    /// The topics that get packs, and how large those may be.
+    pub(super) pack_bytes: HashMap<String, usize>,
     partitions: HashMap<Partition, Chains>,
     /// The partitions that have a ready chain. They take turns.
     ready: VecDeque<Partition>,
@@ -116,6 +134,8 @@ impl Queue {
             wanted
         };
         let mut batch = Batch {
+            pack_bytes: self.pack_bytes.get(&partition.topic).copied(),
+            room: 0,
             partition,
             records: Vec::with_capacity(wanted),
             bytes: 0,
@@ -129,9 +149,8 @@ impl Queue {
             batch.chains.push(chain);
             batch.add(first);
             while chains.followers > 0
-                && batch.records.len() < MAX_CHAIN
-                && batch.bytes < BATCH_BYTES
-                && let Some(next) = chains.rest.get_mut(&chain).and_then(VecDeque::pop_front)
+                && let Some(rest) = chains.rest.get_mut(&chain)
+                && let Some(next) = rest.pop_front_if(|(_, record)| batch.takes(record))
             {
                 chains.followers -= 1;
                 batch.add(next);

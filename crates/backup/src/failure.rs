@@ -12,11 +12,14 @@ const LONGEST_LIST: usize = 350;
 pub(crate) enum Blocked {
     OtherCluster(String),
     UnconfirmedLoss(String),
+    NoSuchPoint(String),
 }
 
 impl fmt::Display for Blocked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::OtherCluster(message) | Self::UnconfirmedLoss(message)) = self;
+        let (Self::OtherCluster(message)
+        | Self::UnconfirmedLoss(message)
+        | Self::NoSuchPoint(message)) = self;
         f.write_str(message)
     }
 }
@@ -27,6 +30,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
     match error.downcast_ref() {
         Some(Blocked::OtherCluster(_)) => 3,
         Some(Blocked::UnconfirmedLoss(_)) => 4,
+        Some(Blocked::NoSuchPoint(_)) => 5,
         None => 1,
     }
 }

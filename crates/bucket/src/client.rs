@@ -116,11 +116,11 @@ impl Client {
             &self.ordinary
         };
         let (action, is_batch) = (action(&request), is_batch(&request));
-        let host = request.uri().host().unwrap_or_default().to_owned();
+        let uri = request.uri().clone();
         let response = client
             .execute(request)
             .await
-            .map_err(|error| no_response(&error, action, &host, self.options.remedies))?;
+            .map_err(|error| no_response(&error, action, &uri, self.options.remedies))?;
         if response.status().is_success() && !is_batch {
             return Ok(Ok(response));
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use std::{fmt, io, iter};
 
 use anyhow::anyhow;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, Uri};
+use hyper_util::client::proxy::matcher::Matcher;
 use object_store::client::{HttpError, HttpErrorKind};
 use serde_json::Value;
 
@@ -97,9 +98,15 @@ pub(super) enum Action {
 pub(super) fn no_response(
     error: &HttpError,
     action: Action,
-    host: &str,
+    uri: &Uri,
     remedies: &Remedies,
 ) -> HttpError {
+    let mut host = uri.host().unwrap_or_default().to_owned();
+    // The client chooses its proxy in the same way. This address has no login.
+    let proxy = Matcher::from_env().intercept(uri);
+    if let Some(proxy) = proxy.as_ref().and_then(|it| it.uri().authority()) {
+        host = format!("{host}, through the proxy {proxy}");
+    }
     let permanent = [
         (
             "not valid for name",
@@ -125,6 +132,10 @@ pub(super) fn no_response(
     let permanent = permanent.into_iter().find(|(text, _)| cause.contains(text));
     let (kind, remedy) = match (permanent, error.kind(), action) {
         (Some((_, remedy)), ..) => (HttpErrorKind::Unknown, remedy),
+        (_, kind @ HttpErrorKind::Connect, _) if proxy.is_some() => (
+            kind,
+            "check that the proxy runs and allows this host, or list the host in NO_PROXY",
+        ),
         (_, kind, Action::Login) => (
             kind,
             "the login failed; check that the pod can reach this identity server",

@@ -8,6 +8,7 @@ use object_store::ObjectMeta;
 use serde::Serialize;
 
 use super::files::{Archive, POINTS, intact, point_name, point_path};
+use crate::failure::Blocked;
 use crate::format::point::{self, Point};
 
 /// No restore point, but a file in the place of one that keeps earlier releases from pruning.
@@ -92,11 +93,11 @@ impl Archive {
             Err(_) => names.iter().find(|name| *name == wanted),
         };
         found.cloned().with_context(|| {
-            format!(
+            Blocked::NoSuchPoint(format!(
                 "{} has no restore point {wanted}; it has {}",
                 self.url,
                 names.join(", ")
-            )
+            ))
         })
     }
 

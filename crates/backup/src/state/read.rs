@@ -12,6 +12,7 @@ use crate::archive::Archive;
 use crate::archive::journal::{self, Entry, Step};
 use crate::archive::manifest::Manifest;
 use crate::archive::superseded::Superseded;
+use crate::failure::Blocked;
 use crate::format::Record;
 use crate::format::point::{Partition, Point, Topic, rfc3339};
 use crate::format::topics::Chosen;
@@ -66,7 +67,9 @@ impl Restorable {
             let oldest = archive.some_points().await?.swap_remove(0);
             ensure!(
                 !state.topics.is_empty(),
-                "no saved record is that old: the oldest restore point is {oldest}"
+                Blocked::NoSuchPoint(format!(
+                    "no saved record is that old: the oldest restore point is {oldest}"
+                ))
             );
             oldest
         };

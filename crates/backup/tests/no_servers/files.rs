@@ -343,3 +343,18 @@ async fn a_topic_gets_no_name_that_leads_elsewhere() {
         assert!(error.to_string().contains("cannot be called"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_proxy_that_is_down_is_named_without_its_login() {
+    let mut site = crate::cli::Site::anonymous();
+    site.set("AWS_ACCESS_KEY_ID", "id");
+    site.set("AWS_SECRET_ACCESS_KEY", "key");
+    site.set("AWS_ENDPOINT_URL", "https://127.0.0.1:2");
+    site.set("HTTPS_PROXY", "http://user:hunter2@127.0.0.1:1");
+    let failed = site.run("list --source s3://archive/x").await;
+    let message = failed.fails(
+        1,
+        "through the proxy 127.0.0.1:1): check that the proxy runs",
+    );
+    assert!(!message.contains("hunter2"), "{message}");
+}

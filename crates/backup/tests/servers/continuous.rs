@@ -75,7 +75,7 @@ async fn a_moment_between_restore_points_needs_no_follower() {
     }
     site.try_restore("--until 2001-01-01T00:00:00Z")
         .await
-        .fails(1, "no saved record is that old");
+        .fails(5, "no saved record is that old");
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ async fn restore_points_of_an_earlier_release_stay_until_no_schedule_wants_them(
     );
     site.try_restore("--point 2001-01-01T00:00:00Z")
         .await
-        .fails(1, "has no restore point");
+        .fails(5, "has no restore point");
 }
 
 #[tokio::test]

@@ -14,7 +14,9 @@ use rivven_operator::broker::{self, Access, Brokers};
 use rivven_operator::controllers::{self, Context, Scope};
 use rivven_operator::errors::cause;
 use rivven_operator::k8s::kubelets::Kubelets;
-use rivven_operator::process::cli::{BrokerAccess, Cli, Command, ExchangeArgs, ProbeArgs, RunArgs};
+use rivven_operator::process::cli::{
+    BrokerAccess, Command, CommandLine, ExchangeArgs, ProbeArgs, RunArgs,
+};
 use rivven_operator::process::health::Health;
 use rivven_operator::process::leader::{self, Elector, Leadership, Timing};
 use rivven_operator::process::lease::KubeLease;
@@ -37,20 +39,20 @@ const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/name
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let line = CommandLine::parse();
     // Two threads suffice because the work is I/O-bound, and they keep idle memory low.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
-    let outcome = match (runtime, cli.command) {
+    let outcome = match (runtime, line.cli.command.clone()) {
         (Err(error), _) => Err(error.into()),
         (Ok(_), Some(Command::Crd)) => print_crds(),
         (Ok(runtime), Some(Command::Probe(args))) => runtime.block_on(run_probe(args)),
         (Ok(runtime), Some(Command::Exchange(args))) => runtime.block_on(exchange(args)),
         (Ok(runtime), None) => {
             raise_file_limit();
-            runtime.block_on(run(cli.run))
+            runtime.block_on(run(&line))
         }
     };
     match outcome {
@@ -109,7 +111,8 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run(args: RunArgs) -> Result<(), Failure> {
+async fn run(line: &CommandLine) -> Result<(), Failure> {
+    let args = &line.cli.run;
     logging::init(args.log_format)?;
     panics::exit_unless_caught();
     let stop = Stop::on_signals()?;
@@ -146,12 +149,12 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     if !args.leader_election {
         let leadership = Leadership::always();
         tokio::spawn(leadership.clone().show(metrics.clone()));
-        operate(client, kubelets, &args, leadership, &health, metrics, &stop).await;
+        operate(client, kubelets, line, leadership, &health, metrics, &stop).await;
         return Ok(());
     }
     let store = KubeLease::new(client.clone(), &args.lease_namespace, &args.lease_name);
     let (elector, leadership) = Elector::new(store, leader::identity(), Timing::default());
-    let (reader, namespaces) = (client.clone(), scopes(&args));
+    let (reader, namespaces) = (client.clone(), scopes(args));
     let elector = elector
         .with_heartbeat(health.register("leader election", Timing::default().lease * 4))
         .at_once_if(move || untouched(reader.clone(), namespaces.clone()).boxed());
@@ -166,7 +169,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         () = leadership.wait_until_leader() => {
             info!("leading");
             tokio::select! {
-                () = operate(client, kubelets, &args, leadership.clone(), &health, metrics, &stop) => {}
+                () = operate(client, kubelets, line, leadership.clone(), &health, metrics, &stop) => {}
                 () = leadership.lost() => {
                     error!("the lease was lost; exiting, because queued work is valid only for the leader");
                     return Err("the lease was lost".into());
@@ -214,12 +217,13 @@ fn listed_in(folder: PathBuf) -> Access {
 async fn operate(
     client: Client,
     kubelets: Option<Kubelets>,
-    args: &RunArgs,
+    line: &CommandLine,
     leadership: Leadership,
     health: &Health,
     metrics: Metrics,
     stop: &Stop,
 ) {
+    let args = &line.cli.run;
     let in_a_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let access = match args.broker_access {
         BrokerAccess::Direct => Access::Direct,
@@ -254,6 +258,7 @@ async fn operate(
                 .with_kubelets(kubelets)
                 .with_node_recovery(args.node_recovery)
                 .with_allowed(allowed)
+                .with_pod_templates(line.allow_pod_template, line.allowed_tokens.clone())
                 .with_backup_image(image.as_deref())
                 .with_namespace(namespace.as_deref().map(str::trim));
             Context::new(observer, executor, metrics, resync)

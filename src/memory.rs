@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use rivven_broker_client::access::Policy;
 use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::Proxy;
-use rivven_fsm::cluster::RejectedRequest;
+use rivven_fsm::cluster::{Object, RejectedRequest};
 use rivven_fsm::connect::NewTopic;
+use rivven_fsm::later;
 use rivven_fsm::retention::{Holds, Risks, Schedule};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -44,6 +45,8 @@ pub(crate) struct State {
     pub mutated: BTreeMap<[String; 2], Value>,
     pub backoff: Option<Box<ExponentialBackoff>>,
     pub failed_step: Option<Box<FailedStep>>,
+    /// The steps of its additions that the API server has refused.
+    pub refused_additions: Vec<(later::Step, Rejection)>,
     /// The time of the retry after a panic, and the delay before it.
     pub panic_retry: Option<(Instant, Duration)>,
 
@@ -54,6 +57,8 @@ pub(crate) struct State {
     pub image_version: Option<Box<(String, Option<String>)>>,
     /// The hash of a check's pod, and when the broker's node had no room for it.
     pub own_node_full: Option<Box<(String, DateTime<Utc>)>>,
+    /// The optional objects that the API server has refused: the hash of the request, and why.
+    pub refused_objects: BTreeMap<Object, (String, String)>,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,
@@ -81,6 +86,7 @@ pub(crate) struct State {
 
     // A backup.
     pub follower: Option<Box<FollowerProgress>>,
+    pub run: Option<Box<RunProgress>>,
     /// The claim of its archive, and whether several nodes can mount it. That never changes.
     pub archive_claim: Option<Box<(String, bool)>>,
 
@@ -161,6 +167,13 @@ pub(crate) struct SinkRisks {
     pub checked_at: Instant,
     /// By the uid of their connect.
     pub by_connect: BTreeMap<String, Risks>,
+}
+
+/// The furthest that the runs of a backup have come since its last success.
+pub(crate) struct RunProgress {
+    pub since: DateTime<Utc>,
+    pub percent: u8,
+    pub at: Instant,
 }
 
 /// The last report of a continuous backup. Each value has the time at which it was stored.

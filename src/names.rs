@@ -112,6 +112,32 @@ pub(crate) const PROXY_CONTAINER: &str = "tls-proxy";
 pub(crate) const TRIMMER_CONTAINER: &str = "wal-trimmer";
 /// Name of the init container that checks and repairs a broker's volume.
 pub(crate) const CHECK_CONTAINER: &str = "check-volume";
+/// The container that logs in for the released worker.
+pub(crate) const FORWARDER_CONTAINER: &str = "forwarder";
+/// Every container of the operator, in any pod.
+pub(crate) const CONTAINERS: [&str; 5] = [
+    CONTAINER,
+    PROXY_CONTAINER,
+    TRIMMER_CONTAINER,
+    CHECK_CONTAINER,
+    FORWARDER_CONTAINER,
+];
+/// Every volume of the operator, in any pod.
+pub(crate) const VOLUMES: [&str; 13] = [
+    "access",
+    "archives",
+    "client-ca",
+    "config",
+    "data",
+    "launcher",
+    "login",
+    "rbac",
+    "replayed",
+    "store",
+    "tls",
+    "tls-state",
+    "users",
+];
 /// Key of the access Secret: the policy that the proxy enforces.
 pub(crate) const ACCESS_KEY: &str = "access.json";
 /// Label: the connect an object belongs to.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kube::Client;
 
-use crate::api::Allowed;
+use crate::api::{Allowed, AllowedTemplates, PodTemplate, RivvenClusterSpec, RivvenConnectSpec};
 use crate::broker::Brokers;
 use crate::k8s::caches::Caches;
 use crate::k8s::kubelets::Kubelets;
@@ -31,9 +31,61 @@ pub struct Observer {
 pub(crate) struct Settings {
     pub domain: String,
     pub allowed: Allowed,
+    pub templates: AllowedTemplates,
     pub namespace: Option<Arc<str>>,
     pub backup_image: Option<Arc<str>>,
     pub node_recovery: bool,
+}
+
+/// Each method returns a message for every setting that this installation does not allow.
+impl Settings {
+    pub(crate) fn refused_of_template(
+        &self,
+        template: Option<&PodTemplate>,
+        namespace: &str,
+        account: Option<&str>,
+    ) -> Vec<String> {
+        template.map_or_else(Vec::new, |it| {
+            let account = format!("{namespace}/{}", account.unwrap_or("default"));
+            self.templates.refused(&self.allowed, it, &account)
+        })
+    }
+
+    pub(crate) fn refused_of_cluster(
+        &self,
+        namespace: &str,
+        spec: &RivvenClusterSpec,
+    ) -> Vec<String> {
+        let mut refused = self.allowed.refused_of_cluster(spec);
+        refused.extend(self.refused_of_template(
+            spec.pod_template.as_ref(),
+            namespace,
+            spec.service_account_name.as_deref(),
+        ));
+        if let Some(from) = &spec.restore_from {
+            let of_job = self.refused_of_template(
+                from.pod_template.as_ref(),
+                namespace,
+                from.service_account_name.as_deref(),
+            );
+            refused.extend(of_job.iter().map(|it| format!("restoreFrom.{it}")));
+        }
+        refused
+    }
+
+    pub(crate) fn refused_of_connect(
+        &self,
+        namespace: &str,
+        spec: &RivvenConnectSpec,
+    ) -> Vec<String> {
+        let mut refused = self.allowed.refused_of_connect(spec);
+        refused.extend(self.refused_of_template(
+            spec.pod_template.as_ref(),
+            namespace,
+            spec.service_account_name.as_deref(),
+        ));
+        refused
+    }
 }
 
 /// What the operator knows without a request.
@@ -86,6 +138,17 @@ impl Observer {
     #[must_use]
     pub fn plan_only(mut self) -> Self {
         self.reader.plan_only = true;
+        // It does not know the limits of the installation.
+        self.with_pod_templates(true, vec!["*".to_owned()])
+    }
+
+    /// Sets whether specs may have a `podTemplate`, and the service accounts whose token that may mount.
+    #[must_use]
+    pub fn with_pod_templates(mut self, enabled: bool, token_accounts: Vec<String>) -> Self {
+        self.settings.templates = AllowedTemplates {
+            enabled,
+            token_accounts,
+        };
         self
     }
 

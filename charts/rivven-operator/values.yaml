@@ -63,6 +63,10 @@ allowed:
   # Annotation keys, on any object.
   annotations: ["*"]
   priorityClasses: ["*"]
+  # Sidecars and volumes in the pods. The author of a spec can then run any of the images above.
+  podTemplate: false
+  # ServiceAccounts whose token a podTemplate may mount, as NAMESPACE/NAME.
+  serviceAccountTokens: []
 
 admissionPolicy:
   # A ValidatingAdmissionPolicy that restricts the operator to its own objects. auto: if Kubernetes is 1.30 or newer, the

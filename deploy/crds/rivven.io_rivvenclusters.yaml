@@ -1269,8 +1269,8 @@ spec:
               inheritedMetadata:
                 description: >-
                   Labels and annotations of every object that the operator creates for the
-                  cluster. Pods have them too, so a change restarts the brokers. Volume claims get them
-                  only at creation.
+                  cluster. Pods have them too, so a change restarts the brokers. So do volume claims, and
+                  the Secrets of users in this namespace.
                 properties:
                   annotations:
                     additionalProperties:
@@ -1443,12 +1443,36 @@ spec:
                 description: Annotations of the brokers' pods.
                 maxProperties: 64
                 type: object
+              podDisruptionBudget:
+                description: The disruption budget of the brokers.
+                properties:
+                  enabled:
+                    default: true
+                    description: >-
+                      Create a `PodDisruptionBudget`. Without one, a drain can stop several brokers
+                      at once.
+                    type: boolean
+                  maxUnavailable:
+                    default: 1
+                    description: >-
+                      How many brokers a drain may evict. With 0, a drain waits until you restart the
+                      broker.
+                    format: uint32
+                    maximum: 1.0
+                    minimum: 0.0
+                    type: integer
+                type: object
               podLabels:
                 additionalProperties:
                   type: string
                 description: Labels of the brokers' pods, in addition to the operator's own.
                 maxProperties: 64
                 type: object
+              podTemplate:
+                description: "Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs `allowed.podTemplate` in the operator's chart."
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               priorityClassName:
                 description: Priority class of the brokers' pods.
                 maxLength: 253
@@ -1614,6 +1638,11 @@ spec:
                       rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
                     - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                       rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
+                  podTemplate:
+                    description: "Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs `allowed.podTemplate` in the operator's chart."
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   point:
                     description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
                     maxLength: 64

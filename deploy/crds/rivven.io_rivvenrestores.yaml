@@ -936,6 +936,11 @@ spec:
                 maxProperties: 32
                 nullable: true
                 type: object
+              podTemplate:
+                description: "Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs `allowed.podTemplate` in the operator's chart."
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               point:
                 description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
                 maxLength: 64

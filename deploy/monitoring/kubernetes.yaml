@@ -220,8 +220,8 @@ spec:
             severity: warning
         - alert: RivvenBackupMissing
           annotations:
-            description: The newest records are not saved. Check its CronJob and the Kubernetes
-              controller manager.
+            description: The newest records are not saved. Its status says whether a run hangs
+              or none has started.
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="BackupOverdue"})

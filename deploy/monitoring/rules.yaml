@@ -117,7 +117,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue'
-          description: 'The newest records are not saved. Check its CronJob and the Kubernetes controller manager.'
+          description: 'The newest records are not saved. Its status says whether a run hangs or none has started.'
           runbook_url: 'docs/on-call.md#a-backup-is-missing'
       - alert: RivvenBackupGaps
         expr: 'max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"}) == 1'

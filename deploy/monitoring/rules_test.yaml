@@ -345,7 +345,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Backup a/x is overdue'
-              description: 'The newest records are not saved. Check its CronJob and the Kubernetes controller manager.'
+              description: 'The newest records are not saved. Its status says whether a run hangs or none has started.'
               runbook_url: 'docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupMissing is silent
     interval: 1m

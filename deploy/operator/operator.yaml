@@ -53,9 +53,10 @@ rules:
     resources: [deployments]
     verbs: [get, list, watch, create, update, delete]
   # Workers that end by themselves, backups, restores and checks of changed pods. delete: one whose source changed or is wanted no more.
+  # patch: suspends one whose work is done, if an injected container keeps it from ending.
   - apiGroups: [batch]
     resources: [jobs]
-    verbs: [get, list, watch, create, delete]
+    verbs: [get, list, watch, create, patch, delete]
   # Backups by schedule. delete: when the schedule is taken out.
   - apiGroups: [batch]
     resources: [cronjobs]
@@ -83,13 +84,13 @@ rules:
     verbs: [create, update]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [get, list, watch, create, update]
+    verbs: [get, list, watch, create, update, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, update]
   # Brokers are restarted by eviction, so that disruption budgets hold. delete: brokers that no StatefulSet keeps any more,
   # of a cluster that is deleted while its StatefulSet is being replaced. create: only as a dry run, which shows whether a changed
-  # pod would be admitted. patch: only one annotation, which makes the kubelet give new logins and rules to the proxy at once.
+  # pod would be admitted. patch: two annotations of a broker, and the deadline of a Job's pod that has failed but does not end.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, create, patch, delete]

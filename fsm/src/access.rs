@@ -168,8 +168,10 @@ pub fn report_cluster<S>(
         decision =
             decision.with_condition(ConditionType::ClientsRestricted, false, reason, message);
     }
-    let summary = "some logins or rules are not in force; see the condition AccessApplied";
-    Warning::ACCESS_NOT_APPLIED.report_as_reason(decision, summary, problems)
+    let first = problems.first().map_or("", String::as_str);
+    let summary =
+        format!("some logins or rules are not in force: {first}; see the condition AccessApplied");
+    Warning::ACCESS_NOT_APPLIED.report_as_reason(decision, &summary, problems)
 }
 
 /// Reports a topic whose name its namespace may not use. It was decided like one in a namespace that

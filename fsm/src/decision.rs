@@ -212,6 +212,15 @@ pub struct Condition {
     pub message: String,
 }
 
+impl Condition {
+    /// Whether it is known to need attention, and says more than the phase.
+    pub(crate) fn is_warning(&self) -> bool {
+        self.kind != ConditionType::Ready
+            && self.status != ConditionStatus::Unknown
+            && self.kind.calm().is_some_and(|calm| calm != self.status)
+    }
+}
+
 /// What blocks a step. Waiting is recorded as a value and never raised as an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
@@ -406,8 +415,11 @@ impl<Step> Decision<Step> {
     }
 
     /// The kstatus condition, `Stalled` or `Reconciling`, that generic tools such as Flux, Argo CD and
-    /// Helm read. `None` if the object matches its spec.
+    /// Helm read. `None` if the object matches its spec, or if the decision already has `Stalled`.
     pub fn unfinished(&self) -> Option<Condition> {
+        if self.condition(ConditionType::Stalled).is_some() {
+            return None;
+        }
         let refused = self
             .condition(ConditionType::SpecAccepted)
             .filter(|accepted| accepted.status != ConditionStatus::True);

@@ -16,6 +16,10 @@ reasons! {
     TopicsNotOpened needs person => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
     /// The proxy remembers more than half of the aborted ranges of records that it can.
     ManyAbortedRecords => "Let old records of the topic in the message expire, or delete them, and abort fewer transactions. Above the limit, clients that abort much must wait before they begin again.",
+    /// Kubernetes refuses a write of the disruption budget. The brokers run regardless.
+    BudgetRefused => "Allow the budget, or set `podDisruptionBudget.enabled` to false. The operator tries again when the spec changes.",
+    /// With `onNodeLoss`, a reboot of the node can outlast the delay before its volume is given up.
+    RebuildDelayShort => "Set `storage.rebuild.delaySeconds` to 900 or more.",
 }
 
 condition_types! {
@@ -24,19 +28,26 @@ condition_types! {
     FilesAvailable,
     /// The proxy has room for more aborted transactions. Absent if it has.
     TransactionsAvailable,
+    /// Kubernetes admits the cluster's disruption budget. Absent if it does.
+    BudgetAdmitted,
+    /// A node has time to reboot before its volume is rebuilt. Absent if it has, or without `onNodeLoss`.
+    RebootTolerated,
 }
 
 impl ConditionType {
     /// The condition's healthy status.
     pub const fn calm(self) -> Option<ConditionStatus> {
         match self {
-            Self::FilesAvailable | Self::TransactionsAvailable => Some(ConditionStatus::True),
+            Self::FilesAvailable
+            | Self::TransactionsAvailable
+            | Self::BudgetAdmitted
+            | Self::RebootTolerated => Some(ConditionStatus::True),
         }
     }
 }
 
-/// A write that only records a fact. It runs before the steps of the decision, and its failure does not
-/// hold them back.
+/// A write that needs no phase of its own. It runs before the steps of the decision, and its failure does
+/// not hold them back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
@@ -48,6 +59,16 @@ pub enum Step {
     },
     /// Records these losses on the cluster, until a person acknowledges them.
     RecordLosses { losses: Vec<String> },
+    /// Records on the cluster to which topics a connect writes packed changes.
+    RecordPacks,
+    /// Gives an existing claim the cluster's inherited labels and annotations.
+    LabelClaim { claim: String, uid: String },
+    /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
+    StopAttempt { pod: String, uid: String },
+    /// Deletes a Job whose work is done and stored.
+    DeleteJob { job: String, uid: String },
+    /// Records on a Job that its work is done, and suspends it, which removes its pod.
+    SuspendJob { job: String, uid: String },
 }
 
 impl Step {
@@ -56,6 +77,11 @@ impl Step {
         match self {
             Self::RecordAborted { .. } => "RecordAborted",
             Self::RecordLosses { .. } => "RecordLosses",
+            Self::RecordPacks => "RecordPacks",
+            Self::LabelClaim { .. } => "LabelClaim",
+            Self::StopAttempt { .. } => "StopAttempt",
+            Self::DeleteJob { .. } => "DeleteJob",
+            Self::SuspendJob { .. } => "SuspendJob",
         }
     }
 }
@@ -94,6 +120,43 @@ impl Additions {
         let urgent =
             reasons.find(|it| it.needs_person() && decision.reason == released::Reason::AsWanted);
         urgent.map_or(decision.reason.as_str(), Reason::as_str)
+    }
+
+    /// Returns `status.message`. `kubectl get` shows no condition, so it names each warning that the
+    /// decision leaves out. It also quotes the `refusal` of one of these steps.
+    pub fn message<S>(&self, decision: &Decision<S>, refusal: Option<&str>) -> String {
+        let released = decision.conditions.iter().filter(|it| it.is_warning());
+        let released =
+            released.map(|it| (it.kind.as_str(), it.status, it.reason.as_str(), &it.message));
+        let added = self.conditions.iter();
+        let added = added.map(|it| (it.kind.as_str(), it.status, it.reason.as_str(), &it.message));
+        let mut names = Vec::new();
+        for (kind, status, reason, message) in released.chain(added) {
+            let finding = message.split(". ").next().unwrap_or_default();
+            let is_shown = reason == self.reason(decision)
+                || decision.message.contains(kind)
+                || decision.message.contains(finding);
+            if !is_shown {
+                // The type of a condition that is False would read as good news.
+                names.push(if status == ConditionStatus::True {
+                    kind
+                } else {
+                    reason
+                });
+            }
+        }
+        // A command stays at the end, where it is easy to copy.
+        let last = decision
+            .message
+            .rsplit_once("; ")
+            .filter(|(_, it)| it.contains("kubectl ") && !it.contains('`'));
+        let mut parts = vec![last.map_or(decision.message.as_str(), |it| it.0).to_owned()];
+        parts.extend(refusal.map(str::to_owned));
+        if !names.is_empty() {
+            parts.push(format!("warnings: {}", names.join(", ")));
+        }
+        parts.extend(last.map(|it| it.1.to_owned()));
+        parts.join("; ")
     }
 }
 

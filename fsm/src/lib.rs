@@ -36,7 +36,7 @@ pub mod window;
 
 pub use decision::{Blocked, Condition, ConditionStatus, ConditionType, Decision, Planned};
 pub use execution::StepRules;
-pub use facts::ArchiveJob;
+pub use facts::{ArchiveJob, Held, Jobs};
 pub use guard::Guard;
 pub use input::{Input, Subject};
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};

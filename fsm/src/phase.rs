@@ -347,7 +347,11 @@ pub const CONNECT: TransitionTable = TransitionTable {
             "a prerequisite is gone before a worker ran",
         ),
         edge(Ready, Scaling, "workers change"),
-        edge(Ready, Upgrading, "workers move to a new revision"),
+        edge(
+            Ready,
+            Upgrading,
+            "workers move to a new revision, or the brokers restart as planned",
+        ),
         edge(Ready, Degraded, "a worker or connector fails"),
         edge(Scaling, Ready, "workers match the spec"),
         edge(Scaling, Upgrading, "scaled, and a worker is outdated"),
@@ -421,7 +425,11 @@ pub const TOPIC: TransitionTable = TransitionTable {
             "the cluster is gone before the topic was created",
         ),
         edge(Ready, Scaling, "partitions are being added"),
-        edge(Ready, Upgrading, "configuration is being altered"),
+        edge(
+            Ready,
+            Upgrading,
+            "configuration is being altered, or the brokers restart as planned",
+        ),
         edge(
             Ready,
             Degraded,
@@ -465,7 +473,11 @@ const USER: TransitionTable = TransitionTable {
             Pending,
             "a prerequisite is missing, or a right is refused",
         ),
-        edge(Ready, Upgrading, "the password or the rights change"),
+        edge(
+            Ready,
+            Upgrading,
+            "the password or the rights change, or the broker restarts as planned",
+        ),
         edge(
             Ready,
             Degraded,

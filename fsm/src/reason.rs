@@ -269,8 +269,8 @@ reasons! {
     BackupRunning => "Wait; the log of its pod shows the progress.",
     /// The last backup failed.
     BackupFailed => "Fix what the message names. A scheduled backup runs again at its next time. To retry a one-time backup, change its spec or delete its Job.",
-    /// A scheduled backup did not start.
-    BackupOverdue => "See `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
+    /// A scheduled backup did not start, or has completed no run for two intervals.
+    BackupOverdue => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
     /// The last backup has gaps: the broker assigned offsets to records and then lost them.
     RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
     /// The backup was suspended before its first run.
@@ -343,7 +343,7 @@ reasons! {
     CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.
     ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
-    /// The kubelet cannot start the broker's pod, for example because it cannot mount a volume.
+    /// A pod cannot start, for example because of a volume or of an injected container.
     PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
     SinkLosesRecords => "Keep the records in their topics, and see docs/pipelines/connectors.md#sinks-that-lose-records.",

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::files;
 use super::policy::Collector;
-use crate::api::{AuthMechanism, InheritedMetadata, RivvenCluster};
+use crate::api::{AuthMechanism, RivvenCluster};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::ownership::compare_object;
@@ -16,7 +16,7 @@ use crate::k8s::write::apply::random_hex;
 use crate::memory::{Access, Memory};
 use crate::names;
 use crate::reconcile::Context;
-use crate::shared::accepted_spec::accepted_spec;
+use crate::shared::accepted_spec::inherited_metadata;
 use crate::shared::access::state::{SEED_KEY, accepted_auth, derive};
 
 pub(super) struct Desired {
@@ -85,8 +85,7 @@ pub(super) async fn secret(
     }
     let data = collector.finish(&mut policy, access);
 
-    let inherited = accepted_spec(caches, key)
-        .map_or_else(InheritedMetadata::default, |it| it.inherited_metadata);
+    let inherited = inherited_metadata(caches, key).unwrap_or_default();
     let owner = Owner {
         kind: "RivvenCluster",
         name: key.name,

@@ -127,6 +127,10 @@ annotations! {
         "time (RFC 3339) since when it has had its schedule. What was due before is not overdue";
     SOURCE: Text = "rivven.io/source", on "Job of a worker, a backup or a restore", Record,
         "hash of what it is made for";
+    COMPLETED: Flag = "rivven.io/completed", on "Job of a worker or a backup", Record,
+        "its work is done, and it was suspended because another container kept it from ending";
+    ADMITTED: Json = "rivven.io/admitted", on "StatefulSet", Record,
+        "hash of the pod template as an admission policy has rewritten it, and the pods that need no restart for that";
     ACCEPTED_SPEC: Json = "rivven.io/accepted-spec", on "StatefulSet and ConfigMap of a cluster", Record,
         "the spec in force";
     HALTED: Json<Halt> = "rivven.io/halted", on "StatefulSet and ConfigMap of a cluster", Record,
@@ -157,6 +161,8 @@ annotations! {
         "hash of its archive's location";
     ACCESS_REFRESHED_AT: Text = "rivven.io/access-refreshed-at", on "pod of a broker", Record,
         "when the operator last made the kubelet refresh the mounted logins and rules";
+    RESIZED: Text = "rivven.io/resized", on "pod of a broker", Record,
+        "hash of the CPU and memory that the operator last requested in place, or `pending` during that request";
     CERTIFICATE_HASH: Text = "rivven.io/certificate-hash", on "pod of a broker", Record,
         "certificate and certificate authorities that the broker was started with";
     MESSAGE_LIMITS: Flag = "rivven.io/message-limits", on "pod of a broker", Record,

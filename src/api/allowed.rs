@@ -11,6 +11,7 @@ use super::cluster::RivvenClusterSpec;
 use super::common::reference;
 use super::connect::RivvenConnectSpec;
 use super::metadata::InheritedMetadata;
+use super::pod_template::{PodTemplate, containers};
 
 /// The `allowed` values of the operator's chart. Anything omitted is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -149,8 +150,8 @@ impl Allowed {
         refused
     }
 
-    /// The annotations that a backup or a restore may not put on its Jobs.
-    pub(crate) fn refused_of_jobs(&self, inherited: &InheritedMetadata) -> Vec<String> {
+    /// The annotations that a backup, a restore or a user may not put on its objects.
+    pub(crate) fn refused_of_metadata(&self, inherited: &InheritedMetadata) -> Vec<String> {
         self.refused_annotations(
             "inheritedMetadata.annotations",
             Some(&inherited.annotations),
@@ -197,6 +198,48 @@ impl Allowed {
         refused
             .map(|(key, _)| refusal(&format!("{field}: {key}"), "annotations"))
             .collect()
+    }
+}
+
+/// The chart's `allowed.podTemplate` and `allowed.serviceAccountTokens`. The released [`Allowed`] cannot
+/// get more fields.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AllowedTemplates {
+    pub enabled: bool,
+    /// The service accounts whose token may be mounted, as `NAMESPACE/NAME`.
+    pub token_accounts: Vec<String>,
+}
+
+impl AllowedTemplates {
+    /// Returns a message for each disallowed part of the template of pods with this `account`.
+    pub(crate) fn refused(
+        &self,
+        allowed: &Allowed,
+        template: &PodTemplate,
+        account: &str,
+    ) -> Vec<String> {
+        if !self.enabled {
+            return vec![refusal("podTemplate", "podTemplate")];
+        }
+        let added = template.additions();
+        let images = containers(&added).filter_map(|it| it.image.as_ref());
+        let mut refused: Vec<_> = images
+            .filter(|it| !matches(&allowed.images, it))
+            .map(|it| refusal(&format!("podTemplate: image {it}"), "images"))
+            .collect();
+        for volume in added.volumes.iter().flatten() {
+            let mut sources = volume.projected.iter().flat_map(|it| &it.sources).flatten();
+            if sources.any(|it| it.service_account_token.is_some())
+                && !matches(&self.token_accounts, account)
+            {
+                let what = format!(
+                    "podTemplate.spec.volumes[{}]: the token of {account}",
+                    volume.name
+                );
+                refused.push(refusal(&what, "serviceAccountTokens"));
+            }
+        }
+        refused
     }
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, ClusterRef, Phase, defaults, is_false};
 use super::metadata::InheritedMetadata;
+use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
 
 /// Backups of the records of a RivvenCluster.
@@ -76,10 +77,13 @@ pub struct RivvenBackupSpec {
     /// User and group of the pods.
     #[serde(default)]
     pub security_context: SecurityContextSpec,
-    /// Labels and annotations of the Jobs and their pods. A sidecar keeps a Job from completing:
-    /// disable Istio's with `sidecar.istio.io/inject: "false"`.
+    /// Labels and annotations of the Jobs and their pods.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
+    /// `allowed.podTemplate` in the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<PodTemplate>,
     /// Where the pods run.
     #[serde(flatten)]
     pub scheduling: Scheduling,
@@ -172,6 +176,10 @@ pub struct RestoreFrom {
     /// Labels and annotations of the restore Job and its pods, in addition to those of the cluster.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
+    /// `allowed.podTemplate` in the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<PodTemplate>,
 }
 
 /// A pod that follows the broker and saves its new records.

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::backup::{Rebuild, RestoreFrom};
 use super::common::{MetricsSpec, defaults, is_false, is_zero};
 use super::metadata::InheritedMetadata;
+use super::pod_template::PodTemplate;
+use super::pods::DisruptionBudget;
 use super::security::{AuthSpec, TlsSpec};
 use super::status::RivvenClusterStatus;
 
@@ -111,9 +113,16 @@ pub struct RivvenClusterSpec {
     #[serde(default)]
     pub metrics: MetricsSpec,
     /// Labels and annotations of every object that the operator creates for the cluster. Pods have
-    /// them too, so a change restarts the brokers. Volume claims get them only at creation.
+    /// them too, so a change restarts the brokers. So do volume claims, and the Secrets of users in this namespace.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
+    /// `allowed.podTemplate` in the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<PodTemplate>,
+    /// The disruption budget of the brokers.
+    #[serde(default, skip_serializing_if = "DisruptionBudget::is_default")]
+    pub pod_disruption_budget: DisruptionBudget,
     /// Affinity of the brokers' pods. Without `podAntiAffinity`, brokers prefer different hosts and
     /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]

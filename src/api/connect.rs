@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use super::common::{BlockedBy, ClusterRef, Phase, PullPolicy, defaults, is_false};
 use super::connectors::{SinkConnector, SourceConnector};
 use super::metadata::InheritedMetadata;
+use super::pod_template::PodTemplate;
 use super::pods::SecurityContextSpec;
 use super::security::TlsSpec;
 
@@ -100,6 +101,10 @@ pub struct RivvenConnectSpec {
     /// have them too, so a change restarts the workers.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
+    /// `allowed.podTemplate` in the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<PodTemplate>,
     /// Where workers run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,

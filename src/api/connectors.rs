@@ -136,7 +136,7 @@ pub struct SinkConnector {
 }
 
 /// Returns the schema of an object that preserves unknown fields.
-fn free_form(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+pub(super) fn free_form(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
 

@@ -39,7 +39,14 @@ impl InheritedMetadata {
         self.labels.is_empty() && self.annotations.is_empty()
     }
 
-    pub(super) fn problems(&self) -> Vec<String> {
+    /// Returns these entries with `more`, which take precedence.
+    pub(crate) fn with(mut self, more: &Self) -> Self {
+        self.labels.extend(more.labels.clone());
+        self.annotations.extend(more.annotations.clone());
+        self
+    }
+
+    pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = label_problems("inheritedMetadata.labels", &self.labels);
         problems.extend(annotation_problems(
             "inheritedMetadata.annotations",

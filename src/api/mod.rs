@@ -8,6 +8,7 @@ pub mod connect;
 pub mod connectors;
 mod crd;
 pub mod metadata;
+pub(crate) mod pod_template;
 pub mod pods;
 mod proxy;
 pub mod quantity;
@@ -20,6 +21,7 @@ pub mod topic;
 pub mod user;
 
 pub use allowed::Allowed;
+pub(crate) use allowed::AllowedTemplates;
 pub use backup::{RivvenBackup, RivvenBackupSpec, RivvenBackupStatus};
 pub use cluster::{
     DeleteExpired, ExternalAccessSpec, IngressSpec, ReclaimPolicy, RivvenCluster, RivvenClusterSpec,
@@ -28,6 +30,7 @@ pub use common::{BlockedBy, ClusterRef, Phase};
 pub use connect::{RivvenConnect, RivvenConnectSpec, RivvenConnectStatus};
 pub use crd::{crd_file, crd_yaml, crds, resource};
 pub use metadata::InheritedMetadata;
+pub use pod_template::PodTemplate;
 pub use pods::SecurityContextSpec;
 pub use restore::{RivvenRestore, RivvenRestoreSpec, RivvenRestoreStatus};
 pub use security::{AuthMechanism, TlsSpec};

@@ -33,6 +33,37 @@ pub struct SecurityContextSpec {
     pub assigned_by_platform: bool,
 }
 
+/// The disruption budget of the brokers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct DisruptionBudget {
+    /// Create a `PodDisruptionBudget`. Without one, a drain can stop several brokers at once.
+    pub enabled: bool,
+    /// How many brokers a drain may evict. With 0, a drain waits until you restart the broker.
+    #[schemars(range(max = 1))]
+    pub max_unavailable: u32,
+}
+
+impl Default for DisruptionBudget {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            max_unavailable: 1,
+        }
+    }
+}
+
+impl DisruptionBudget {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) const fn blocks_drains(&self) -> bool {
+        self.enabled && self.max_unavailable == 0
+    }
+}
+
 defaults! {
     user: i64 = 65532;
 }

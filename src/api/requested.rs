@@ -16,6 +16,7 @@ use super::cluster::{
 use super::common::release;
 use super::connect::RivvenConnectSpec;
 use super::metadata::{annotation_problems, is_own, label_problems};
+use super::pod_template::PodTemplate;
 use super::pods::{PodFields, resource_problems};
 use super::quantity::bytes;
 use super::restore::RivvenRestoreSpec;
@@ -106,6 +107,7 @@ impl RivvenClusterSpec {
                 }),
         );
         problems.extend(self.inherited_metadata.problems());
+        problems.extend(self.pod_template.iter().flat_map(PodTemplate::problems));
         problems.extend(label_problems(
             "metrics.serviceMonitorLabels",
             &self.metrics.service_monitor_labels,
@@ -124,6 +126,7 @@ impl RivvenClusterSpec {
                 .inherited_metadata
                 .problems()
                 .into_iter()
+                .chain(from.pod_template.iter().flat_map(PodTemplate::problems))
                 .chain(until_problem(from.until.as_deref(), from.point.as_deref()));
             problems.extend(own.map(|problem| format!("restoreFrom.{problem}")));
         }
@@ -429,6 +432,7 @@ impl RivvenConnectSpec {
         }
         problems.extend(reserved_variables(&self.env, &RESERVED_WORKER_ENV));
         problems.extend(self.inherited_metadata.problems());
+        problems.extend(self.pod_template.iter().flat_map(PodTemplate::problems));
         problems.extend(label_problems(
             "settings.metrics.serviceMonitorLabels",
             &metrics.service_monitor_labels,
@@ -477,6 +481,7 @@ impl RivvenBackupSpec {
         }
         problems.extend(self.scheduling.problems());
         problems.extend(self.inherited_metadata.problems());
+        problems.extend(self.pod_template.iter().flat_map(PodTemplate::problems));
         problems.extend(resource_problems(self.resources.as_ref()));
         problems
     }
@@ -487,6 +492,7 @@ impl RivvenRestoreSpec {
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("restore", name, RESTORE_NAME_LIMIT);
         problems.extend(self.inherited_metadata.problems());
+        problems.extend(self.pod_template.iter().flat_map(PodTemplate::problems));
         problems.extend(resource_problems(self.resources.as_ref()));
         problems.extend(self.scheduling.problems());
         problems.extend(until_problem(self.until.as_deref(), self.point.as_deref()));

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::backup::{Destination, LocalClusterRef, TopicChoice};
 use super::common::{BlockedBy, Phase, is_false};
 use super::metadata::InheritedMetadata;
+use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
 
 /// A one-time restore of saved records into a running RivvenCluster.
@@ -73,6 +74,10 @@ pub struct RivvenRestoreSpec {
     /// Labels and annotations of the Job and its pods.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
+    /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
+    /// `allowed.podTemplate` in the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<PodTemplate>,
     /// Where the pods run.
     #[serde(flatten)]
     pub scheduling: Scheduling,

@@ -5,6 +5,7 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, ClusterRef, Phase, defaults};
+use super::metadata::InheritedMetadata;
 
 /// A login for the clients of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -53,6 +54,9 @@ pub struct RivvenUserSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
     pub roles: Vec<String>,
+    /// Labels and annotations of the user's Secret. In the cluster's namespace it also has the cluster's.
+    #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
+    pub inherited_metadata: InheritedMetadata,
 }
 
 /// A key of a Secret in the same namespace.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::api::RivvenBackup;
 use crate::broker::follower_status;
+use crate::k8s::explain::explain_attempt;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
@@ -42,7 +43,12 @@ pub(super) async fn observe(
         None => Err("no pod of its Deployment runs"),
     };
     let mut follower = Follower::default();
-    follower.pod = newest.map(|pod| pod::facts(pod));
+    follower.pod = explain_attempt(
+        &observer.reader,
+        &observer.memory,
+        newest.map(AsRef::as_ref),
+    )
+    .await;
     observer.memory.update(key.uid, |state| {
         let progress = state.follower.get_or_insert_with(|| {
             Box::new(FollowerProgress {

@@ -5,17 +5,22 @@ pub(crate) mod execute;
 mod follower;
 pub(crate) mod observe;
 pub mod render;
+mod schedule;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::backup::{Findings, Follower, Input, Missed, Object, Step};
+use rivven_fsm::later::Additions;
 use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::{backup_step, record_success};
 use self::observe::{BackupView, observe_backup};
+use self::schedule::Schedule;
 use crate::api::RivvenBackup;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::identity;
+use crate::k8s::jobs::observe_jobs;
+use crate::k8s::key::{ObjectKey, identity};
+use crate::k8s::ownership::is_controlled;
 use crate::k8s::pod;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::status::kubernetes_time;
@@ -23,6 +28,7 @@ use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
 use crate::shared::archive::{find_risks, missing_pod};
+use crate::shared::brokers::newest_broker;
 use crate::shared::last_backup::{LastBackup, Shortfalls, confirmed_gap, confirmed_losses};
 
 pub(crate) struct Observed {
@@ -108,7 +114,21 @@ impl Reconciler for RivvenBackup {
         }
         let missed = last.as_ref().and_then(|it| it.shortfalls.missed.clone());
         findings.missed = missed.filter(|missed| missed.is_open(confirmed_gap(self)));
-        findings.job.missing_pod = missing_pod(observer, self, names::BACKUP).await;
+        let key = ObjectKey::of(self);
+        let schedule = Schedule::of(&observer.caches, key);
+        findings.deadline = schedule.deadline(observer, self, &view.observation, view.progress);
+        findings.job.missing_pod = missing_pod(observer, self, names::BACKUP, &schedule.jobs).await;
+        if findings.job.missing_pod.is_none() {
+            findings.job.missing_pod = schedule
+                .missing_job(observer, view.observation.due, ctx.now())
+                .await;
+        }
+        // The plugin verifies a backup without a schedule with the pod of its first Job.
+        findings.job.jobs = observe_jobs(&observer.caches, &schedule.jobs, |it| {
+            is_controlled(&it.metadata, key.uid)
+        });
+        findings.job.newest_broker =
+            newest_broker(&observer.caches, (key.namespace, &spec.cluster_ref.name));
         findings.job.login = logins::confirmation(ctx, self).await;
         Ok(Observed {
             view,
@@ -119,6 +139,10 @@ impl Reconciler for RivvenBackup {
 
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
         Input::new(subject, &observed.view.observation, &observed.findings).decide()
+    }
+
+    fn additions(observed: &Observed) -> Additions {
+        observed.findings.additions(&observed.view.observation)
     }
 
     fn new_status(

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::backup::{self as fsm, Missed, Object, Success};
 use rivven_fsm::cluster::{Presence, Summary};
@@ -14,11 +13,13 @@ use rivven_fsm::schedule;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::schedule::{Schedule, has_schedule};
 use super::{desired, render};
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::explain::explain_attempt;
 use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::ownership::{compare_object, is_controlled, ownership, uid_of};
@@ -91,18 +92,12 @@ pub(crate) async fn observe_backup(
     let store = desired::Store::read(observer, backup).await?;
     let noted = LastBackup::of(backup, now);
     let object = names::backup(name);
-    let cron_job = observer.caches.cron_jobs.get(namespace, &object);
-    let cron_job = cron_job.filter(|live| is_controlled(live.meta(), uid));
+    let Schedule { cron_job, jobs } = Schedule::of(&observer.caches, ObjectKey::of(backup));
     let job = observer.caches.jobs.get(namespace, &object);
     let job = job.filter(|live| is_controlled(live.meta(), uid));
-    let owners = [
-        Some(uid),
-        cron_job
-            .as_deref()
-            .and_then(|live| live.meta().uid.as_deref()),
-    ];
+
     let any_success = LastBackup::of_any_archive(backup, now);
-    let runs = runs_since(&observer.caches, backup, &owners, any_success.as_ref(), now);
+    let runs = runs_since(&observer.caches, backup, &jobs, any_success.as_ref(), now);
     let mut newest = runs.success.as_ref().or(noted.as_ref()).cloned();
     if let Some(Shortfalls { missed, .. }) = newest.as_mut().map(|last| &mut last.shortfalls) {
         let before = noted.as_ref().and_then(|it| it.shortfalls.missed.clone());
@@ -115,13 +110,21 @@ pub(crate) async fn observe_backup(
         requested: fsm::RequestedSpec {
             suspended: backup.spec.suspend,
             problems: backup.spec.problems(name),
-            unsupported: archive_unsupported(
-                &observer.caches,
-                &observer.settings,
-                namespace,
-                &spec.cluster_ref.name,
-                &spec.scheduling,
-            ),
+            unsupported: [
+                archive_unsupported(
+                    &observer.caches,
+                    &observer.settings,
+                    namespace,
+                    &spec.cluster_ref.name,
+                    &spec.scheduling,
+                ),
+                observer.settings.refused_of_template(
+                    spec.pod_template.as_ref(),
+                    namespace,
+                    spec.service_account_name.as_deref(),
+                ),
+            ]
+            .concat(),
         },
         cluster: resolve_cluster_despite(
             &observer.caches,
@@ -134,8 +137,8 @@ pub(crate) async fn observe_backup(
         objects: Vec::new(),
         noted: noted.map(|last| last.success),
         unnoted: runs.success.map(|last| last.success),
-        failed: runs.failed.map(|pod| pod::facts(&pod)),
-        running: runs.running.map(|pod| pod::facts(&pod)),
+        failed: explain_attempt(&observer.reader, &observer.memory, runs.failed.as_deref()).await,
+        running: explain_attempt(&observer.reader, &observer.memory, runs.running.as_deref()).await,
         due: None,
     };
     let last = observation.last();
@@ -236,31 +239,18 @@ async fn compare(
     Ok(all)
 }
 
-/// Returns the outcomes of pods since the `noted` success, for Jobs that one of `owners` controls.
+/// Returns the outcomes of the pods of `jobs` since the `noted` success.
 fn runs_since(
     caches: &Caches,
     backup: &RivvenBackup,
-    owners: &[Option<&str>],
+    jobs: &[Arc<Job>],
     noted: Option<&LastBackup>,
     now: DateTime<Utc>,
 ) -> Runs {
-    let ([namespace, name, _], archive) = (
+    let ([namespace, ..], archive) = (
         identity(&backup.metadata),
         archive_id(&backup.spec.destination),
     );
-    let is_labelled = |meta: &ObjectMeta| {
-        meta.labels
-            .iter()
-            .flatten()
-            .any(|(k, v)| k == names::BACKUP && v == name)
-    };
-    let jobs = caches.jobs.select(namespace, |job| {
-        is_labelled(job.meta())
-            && owners
-                .iter()
-                .flatten()
-                .any(|owner| is_controlled(job.meta(), owner))
-    });
     let jobs: BTreeSet<&str> = jobs
         .iter()
         .filter_map(|job| job.meta().uid.as_deref())
@@ -344,14 +334,9 @@ fn recorded_since(cron_job: &CronJob) -> Option<DateTime<Utc>> {
 
 /// Returns the time at which the CronJob got its schedule. No earlier run counts as overdue.
 fn since(cron_job: Option<&CronJob>, spec: &RivvenBackupSpec, now: DateTime<Utc>) -> String {
-    let is_same = |live: &&CronJob| {
-        live.spec.as_ref().is_some_and(|live| {
-            Some(&live.schedule) == spec.schedule.as_ref()
-                && live.time_zone.as_ref() == Some(&spec.time_zone)
-                && live.suspend.unwrap_or(false) == spec.suspend
-        })
-    };
-    let noted = cron_job.filter(is_same).and_then(recorded_since);
+    let noted = cron_job
+        .filter(|it| has_schedule(it, spec))
+        .and_then(recorded_since);
     noted
         .filter(|since| *since <= now + CLOCK_SKEW)
         .unwrap_or(now)

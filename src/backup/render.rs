@@ -157,6 +157,7 @@ fn run<'a>(
         service_account: spec.service_account_name.as_deref(),
         security_context: pod_spec::storage_security_context(&spec.security_context),
         resources: spec.resources.as_ref(),
+        template: spec.pod_template.as_ref(),
         command,
         options,
     }

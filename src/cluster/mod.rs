@@ -2,11 +2,13 @@
 
 pub(crate) mod canary;
 mod checks;
+mod claim_metadata;
 pub(crate) mod execute;
 mod history;
 mod losses;
 pub(crate) mod moves;
 pub mod observe;
+mod optional;
 pub(crate) mod rejections;
 pub mod render;
 pub(crate) mod resolve;
@@ -14,15 +16,18 @@ mod revision;
 pub(crate) mod status;
 pub(crate) mod view;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Findings, Input, Object, ProxyReport, Step};
 use rivven_fsm::later::{self, Additions};
 use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
+use serde_json::Value;
 
 use self::execute::canary::record_canary;
 use self::execute::cluster_step;
@@ -32,7 +37,8 @@ use self::view::{ClusterView, observe_cluster};
 use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
-use crate::k8s::key::identity;
+use crate::k8s::jobs::{jobs_of, observe_jobs};
+use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::status::added_conditions;
 use crate::names;
@@ -48,6 +54,8 @@ pub(crate) struct Observed {
     view: ClusterView,
     canary: Canary,
     findings: Findings,
+    /// The metadata that claims lack, by their names.
+    claim_patches: BTreeMap<String, Value>,
 }
 
 impl Reconciler for RivvenCluster {
@@ -107,10 +115,19 @@ impl Reconciler for RivvenCluster {
         if !seen.admission.refusals().is_empty() {
             findings.not_allowed = not_allowed_in_force(caches, &observer.settings, self);
         }
+        let key = ObjectKey::of(self);
+        let mut jobs = jobs_of(caches, key.namespace, uid);
+        jobs.retain(|it| it.name_any() == names::restore(key.name));
+        findings.jobs = observe_jobs(caches, &jobs, |_| false);
+        findings.refused_budget = optional::budget_refusal(memory, uid);
+        findings.node_loss_delay = view.operations.rebuild.on_node_loss;
+        let claim_patches = claim_metadata::patches(caches, key, seen);
+        findings.unlabelled_claims = claim_patches.keys().cloned().collect();
         Ok(Observed {
             view,
             canary,
             findings,
+            claim_patches,
         })
     }
 
@@ -177,8 +194,13 @@ impl Reconciler for RivvenCluster {
         }
     }
 
-    async fn execute_addition(&mut self, ctx: &Context, step: &later::Step) -> StepResult {
-        execute::added_step(&ctx.executor, self, step).await
+    async fn execute_addition(
+        &mut self,
+        ctx: &Context,
+        observed: &Observed,
+        step: &later::Step,
+    ) -> StepResult {
+        execute::added_step(&ctx.executor, self, &observed.claim_patches, step).await
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

@@ -180,6 +180,7 @@ impl Revision {
                 );
             }
         }
+        pod.extend(self.spec.pod_template.as_ref());
         pod
     }
 

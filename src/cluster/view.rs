@@ -26,6 +26,7 @@ use super::observe::objects::compare_objects;
 use super::observe::references::read_references;
 use super::observe::restore::observe_restore_job;
 use super::observe::{cluster as live_cluster, node, proxy, rebuild, trimmer, volumes};
+use super::optional::Optional;
 use super::resolve::objects::{self, DesiredObjects};
 use super::resolve::workload::BrokerPods;
 use super::resolve::{request, resize};
@@ -113,7 +114,7 @@ async fn observe_in_stages(
         &desired.objects,
     )
     .await;
-    let (rebuild, backup) = rebuild::observe(&observer.caches, &live, spec, now);
+    let (rebuild, backup) = rebuild::observe(known, &live, spec, now);
     let input = pods.input(revision);
     let set = desired.objects.get(&Object::StatefulSet);
     let (restoring, restore_job) =
@@ -121,6 +122,12 @@ async fn observe_in_stages(
     objects.add(Object::ServiceMonitor, monitor, &mut desired.objects);
     objects.add(Object::ImageCheckJob, check_job, &mut desired.objects);
     objects.add(Object::RestoreJob, restore_job, &mut desired.objects);
+    Optional {
+        memory: &observer.memory,
+        cluster,
+        desired: &desired.objects,
+    }
+    .omit_refused(&mut objects.presences);
 
     let in_force = choice.in_force.as_ref().map(|it| &*it.spec);
     let mut brokers = volumes::with_volumes(
@@ -133,7 +140,15 @@ async fn observe_in_stages(
     )
     .await?;
     let set = live.stateful_set.as_ref();
-    explain_brokers(&observer.reader, &observer.memory, key, set, &mut brokers).await;
+    explain_brokers(
+        &observer.caches,
+        &observer.reader,
+        &observer.memory,
+        key,
+        set,
+        &mut brokers,
+    )
+    .await;
     proxy::add_fault(&observer.caches, key, &mut brokers, now);
     let (brokers, mut operations) = observe_operations(observer, &live, &desired, brokers);
     operations.rebuild = rebuild;

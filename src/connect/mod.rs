@@ -8,7 +8,9 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use rivven_fsm::connect::{Input, Step};
+use rivven_fsm::later::{self, Additions};
 use rivven_fsm::{Decision, Kind, Subject};
 
 use self::execute::connect_step;
@@ -16,13 +18,15 @@ use self::observe::{ConnectView, observe_connect, slots, tables};
 use self::render::risks;
 use crate::api::RivvenConnect;
 use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{jobs_of, observe_jobs};
 use crate::k8s::key::identity;
 use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::observer::Observer;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
-use crate::shared::sinks;
+use crate::shared::brokers::newest_broker;
+use crate::shared::{packs, sinks};
 
 impl Reconciler for RivvenConnect {
     const KIND: Kind = Kind::Connect;
@@ -43,11 +47,24 @@ impl Reconciler for RivvenConnect {
         view.findings.connector_warnings = tables::warnings(&view);
         view.findings.abandoned_slots = slots::abandoned(self, &view.slots);
         view.findings.credentials_in_spec = risks::credentials(&self.spec);
+        let caches = &ctx.observer.caches;
+        let [namespace, _, uid] = identity(&self.metadata);
+        let mut jobs = jobs_of(caches, namespace, uid);
+        jobs.retain(|it| it.labels().contains_key(names::WORKER));
+        // Without its Job, a source that has completed would run again.
+        view.findings.jobs = observe_jobs(caches, &jobs, |_| true);
+        view.findings.newest_broker =
+            newest_broker(caches, self.spec.cluster_ref.target(namespace));
+        view.findings.has_unrecorded_packs = packs::missing_record(caches, self).is_some();
         Ok(view)
     }
 
     fn decide(subject: &Subject<'_>, view: &ConnectView) -> Decision<Step> {
         Input::new(subject, &view.observation, &view.findings).decide()
+    }
+
+    fn additions(view: &ConnectView) -> Additions {
+        view.findings.additions(&view.observation)
     }
 
     fn new_status(
@@ -67,6 +84,21 @@ impl Reconciler for RivvenConnect {
 
     async fn execute(&mut self, ctx: &Context, view: &ConnectView, step: &Step) -> StepResult {
         connect_step(&ctx.executor, self, view, &ctx.observer.brokers, step).await
+    }
+
+    async fn execute_addition(
+        &mut self,
+        ctx: &Context,
+        _: &ConnectView,
+        step: &later::Step,
+    ) -> StepResult {
+        let [namespace, ..] = identity(&self.metadata);
+        match step {
+            later::Step::RecordPacks => {
+                packs::record(&ctx.executor, &ctx.observer.caches, self).await
+            }
+            _ => ctx.executor.end_job(namespace, step).await,
+        }
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

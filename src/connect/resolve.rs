@@ -16,6 +16,9 @@ use crate::shared::pod_check::fields_that_change;
 /// The fields of a spec that a rollback puts back.
 pub(super) type Settings = Map<String, Value>;
 
+/// It is recorded only if it is set, so that the records of earlier releases stay as they are.
+const POD_TEMPLATE: &str = "podTemplate";
+
 pub(super) fn settings(spec: &RivvenConnectSpec) -> Settings {
     // Every field is named, so that a new one does not compile until it is put on one side.
     let RivvenConnectSpec {
@@ -28,6 +31,7 @@ pub(super) fn settings(spec: &RivvenConnectSpec) -> Settings {
         node_selector,
         pod_annotations,
         pod_labels,
+        pod_template,
         priority_class_name,
         resources,
         security_context,
@@ -45,7 +49,7 @@ pub(super) fn settings(spec: &RivvenConnectSpec) -> Settings {
         sources: _,
         tls: _,
     } = spec;
-    let settings = json!({
+    let mut settings = json!({
         "affinity": affinity,
         "env": env,
         "image": image,
@@ -63,6 +67,9 @@ pub(super) fn settings(spec: &RivvenConnectSpec) -> Settings {
         "topologySpreadConstraints": topology_spread_constraints,
         "version": version,
     });
+    if let Some(template) = pod_template {
+        settings[POD_TEMPLATE] = json!(template);
+    }
     settings.as_object().cloned().unwrap_or_default()
 }
 
@@ -71,6 +78,7 @@ pub(super) fn with_settings(
     settings: &Settings,
 ) -> Option<RivvenConnectSpec> {
     let mut spec = json!(spec);
+    spec[POD_TEMPLATE] = Value::Null;
     spec.as_object_mut()?.extend(settings.clone());
     serde_json::from_value(spec).ok()
 }
@@ -137,7 +145,7 @@ impl<'a> Workload for WorkerPods<'a> {
     fn hash(&self, revision: &Revision<'a>) -> String {
         // An earlier release recorded fewer fields, and its halted rollout must stay halted.
         let mut settings = revision.settings.clone();
-        settings.retain(|field, _| self.recorded.contains_key(field));
+        settings.retain(|field, _| self.recorded.contains_key(field) || field == POD_TEMPLATE);
         compare::hash(&json!([settings, self.restarted_at]))
     }
 

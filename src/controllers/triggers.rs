@@ -63,6 +63,7 @@ impl Triggers {
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.spec.tls.enabled,
             cluster.annotations().load(annotations::ADOPTABLE_TOPICS),
+            cluster.annotations().text(annotations::PACKED_TOPICS.key),
         );
         self.clusters
             .send_if_changed(name_of(meta), "cluster", &format!("{relevant:?}"));

@@ -32,6 +32,14 @@ pub(crate) fn restricted(name: &str, image: &str) -> Container {
     }
 }
 
+/// Completes a container of a `podTemplate` for Pod Security "restricted".
+pub(super) fn unprivileged(mut container: Container) -> Container {
+    let context = container.security_context.get_or_insert_default();
+    context.allow_privilege_escalation = Some(false);
+    context.capabilities.get_or_insert_default().drop = Some(vec!["ALL".into()]);
+    container
+}
+
 pub(crate) fn pull_policy(policy: PullPolicy) -> String {
     String::from(match policy {
         PullPolicy::Always => "Always",

@@ -3,16 +3,18 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use rivven_fsm::cluster as fsm;
 use tokio::time::Instant;
 
+use super::caches::Caches;
 use super::error::ObserveError;
 use super::key::ObjectKey;
 use super::read::Reader;
-use super::redact;
+use super::{holdup, pod, redact};
 use crate::memory::{EXPIRY, Events, Memory, Waiting};
 use crate::names;
 
@@ -23,6 +25,8 @@ const GRACE: Duration = Duration::from_secs(3);
 const PERMANENT: Duration = Duration::from_secs(10);
 /// The time that the kubelet has to create a container before the pod's Events are read.
 const CREATING: Duration = Duration::from_secs(30);
+/// The time that an added container has to finish or to become ready.
+const SLOW_CONTAINER: Duration = Duration::from_mins(2);
 /// The interval at which Events are read.
 const POLL: Duration = Duration::from_secs(10);
 
@@ -77,6 +81,7 @@ pub(crate) fn events_poll_interval(memory: &Memory, seen: &fsm::Observation) -> 
 
 /// Adds the reason to each broker whose pod, container or volume is missing.
 pub(crate) async fn explain_brokers(
+    caches: &Caches,
     reader: &Reader,
     memory: &Memory,
     cluster: ObjectKey<'_>,
@@ -94,8 +99,13 @@ pub(crate) async fn explain_brokers(
             broker.missing =
                 explain_missing_pod(reader, memory, cluster, &set.uid, broker.ordinal).await;
         }
-        if let Some(pod) = &mut broker.pod {
-            explain_start(reader, memory, cluster.namespace, pod).await;
+        if let Some(pod) = &mut broker.pod
+            && let Some(live) = caches
+                .pods
+                .get(cluster.namespace, &names::pod(cluster.name, broker.ordinal))
+            && live.metadata.uid.as_ref() == Some(&pod.uid)
+        {
+            explain_start(reader, memory, &live, pod).await;
         }
         let (Some(pod), Some(claim)) = (&mut broker.pod, &broker.claim) else {
             continue;
@@ -115,19 +125,41 @@ pub(crate) async fn explain_brokers(
     }
 }
 
-/// Adds why the kubelet does not create the container, which the pod's status leaves out.
+/// Returns the observation of a Job's pod. Once its own container has started, no other one matters.
+pub(crate) async fn explain_attempt(
+    reader: &Reader,
+    memory: &Memory,
+    live: Option<&Pod>,
+) -> Option<fsm::Pod> {
+    let live = live?;
+    let mut pod = pod::facts(live);
+    if pod.has_started() != Some(true) {
+        explain_start(reader, memory, live, &mut pod).await;
+    }
+    Some(pod)
+}
+
+/// Adds what the state of the pod's own container leaves out: which other container holds it up, or why
+/// the kubelet does not create it.
 pub(crate) async fn explain_start(
     reader: &Reader,
     memory: &Memory,
-    namespace: &str,
+    live: &Pod,
     pod: &mut fsm::Pod,
 ) {
+    if let Some(holdup) = holdup::find(live) {
+        if holdup.has_failed || record_waiting(memory, &pod.uid).0 >= SLOW_CONTAINER {
+            pod.hold_up(holdup.why);
+        }
+        return;
+    }
     if !is_creating(pod) {
         return stop_waiting(memory, &pod.uid);
     }
     if record_waiting(memory, &pod.uid).0 < CREATING {
         return;
     }
+    let namespace = live.metadata.namespace.as_deref().unwrap_or_default();
     let explained = read_events(reader, memory, namespace, &pod.uid).await;
     if let Some(message) = explained.and_then(|explained| why_no_container(&explained.events.ok()?))
     {
@@ -166,7 +198,7 @@ async fn explain_missing_pod(
     }
 }
 
-/// Returns the reason if the API server permanently rejects the pod of a Job.
+/// Returns the reason if the API server permanently rejects the pod of a Job, or the Job of a CronJob.
 pub(crate) async fn why_no_pod_of_job(
     reader: &Reader,
     memory: &Memory,
@@ -241,7 +273,7 @@ fn is_creating(pod: &fsm::Pod) -> bool {
         }
         container => *container == fsm::Container::Unreported,
     };
-    waits && pod.unschedulable.is_none() && !pod.terminating
+    waits && pod.unschedulable.is_none() && pod.failed.is_none() && !pod.terminating
 }
 
 /// Returns the newest Warning, unless the pod has made progress since.
@@ -303,7 +335,7 @@ fn refusal(event: &Event) -> Option<String> {
             .as_deref()
             .is_some_and(|r| r.starts_with("Failed"))
     })?;
-    let text = ["failed error: ", "Error creating: "]
+    let text = ["failed error: ", "Error creating: ", "Error creating job: "]
         .iter()
         .find_map(|before| Some(note.split_once(before)?.1));
     Some(redact::sanitize(text.unwrap_or(note), &[]))

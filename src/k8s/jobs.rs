@@ -6,10 +6,13 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use rivven_fsm::cluster::Presence;
+use rivven_fsm::{Held, Jobs};
 use serde_json::Value;
 
 use super::caches::Caches;
+use super::key::identity;
 use super::ownership::{is_controlled, ownership, uid_of};
 use super::pod;
 use crate::annotations::{self, Annotations};
@@ -43,22 +46,112 @@ pub(crate) async fn read_progress(brokers: &Brokers, pod: Option<&Pod>) -> Optio
     brokers.progress(&address).await
 }
 
+/// Judges by the operator's container, because the pod's phase also depends on injected ones.
 pub(crate) fn outcome(pod: &Pod) -> Attempt<'_> {
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
-    match (phase, terminated(pod)) {
-        (Some("Succeeded"), Some(end)) => Attempt::Succeeded(end),
-        (Some("Failed"), _) if is_disrupted(pod) => Attempt::Disrupted,
-        (Some("Failed"), end) => Attempt::Failed(end),
+    match (phase(pod), terminated(pod)) {
+        (_, Some(end)) if end.exit_code == 0 => Attempt::Succeeded(end),
+        ("Failed", _) | (_, Some(_)) if is_disrupted(pod) => Attempt::Disrupted,
+        ("Failed", end) | (_, end @ Some(_)) => Attempt::Failed(end),
         // The pod has ended without a termination state.
-        (Some("Succeeded"), None) => Attempt::Disrupted,
+        ("Succeeded", None) => Attempt::Disrupted,
         _ => Attempt::Running,
     }
 }
 
+fn phase(pod: &Pod) -> &str {
+    pod.status
+        .as_ref()
+        .and_then(|it| it.phase.as_deref())
+        .unwrap_or_default()
+}
+
+/// Returns true if no container of a pod will run again.
+pub(crate) fn has_stopped(pod: &Pod) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+/// Returns true if another container has not succeeded. The kubelet stops native sidecars itself.
+fn is_held(pod: &Pod) -> bool {
+    let mut containers = pod
+        .status
+        .iter()
+        .flat_map(|it| &it.container_statuses)
+        .flatten();
+    containers.any(|it| {
+        let end = it.state.as_ref().and_then(|it| it.terminated.as_ref());
+        it.name != names::CONTAINER && end.is_none_or(|it| it.exit_code != 0)
+    })
+}
+
+/// Returns true if a pod has done its work, and its Job will not count that as a success. A worker also
+/// exits with 0 when its pod is stopped.
+pub(crate) fn is_held_success(pod: &Pod) -> bool {
+    matches!(outcome(pod), Attempt::Succeeded(_))
+        && is_held(pod)
+        && pod.metadata.deletion_timestamp.is_none()
+        && !is_disrupted(pod)
+}
+
+/// Returns the Jobs that the object with this uid controls.
+pub(crate) fn jobs_of(caches: &Caches, namespace: &str, uid: &str) -> Vec<Arc<Job>> {
+    caches
+        .jobs
+        .select_by_metadata(namespace, |it| is_controlled(it, uid))
+}
+
+/// Observes which of these Jobs cannot end, and whether the last failure is retried. A Job that
+/// `is_record` stays after its end.
+pub(crate) fn observe_jobs(
+    caches: &Caches,
+    jobs: &[Arc<Job>],
+    is_record: impl Fn(&Job) -> bool,
+) -> Jobs {
+    let mut found = Jobs::default();
+    let mut last_failure = None;
+    for job in jobs
+        .iter()
+        .filter(|it| it.metadata.deletion_timestamp.is_none())
+    {
+        let [namespace, name, uid] = identity(&job.metadata);
+        let pods = pods_of_jobs(caches, namespace, &[uid].into());
+        if !has_ended(job) && pods.iter().any(|it| is_held_success(it)) {
+            found.held.push(Held::Succeeded {
+                job: name.to_owned(),
+                uid: uid.to_owned(),
+                is_record: is_record(job),
+            });
+        }
+        let template = job.spec.as_ref().and_then(|it| it.template.spec.as_ref());
+        // The kubelet retries such a container in its pod.
+        if template.is_some_and(|it| it.restart_policy.as_deref() == Some("OnFailure")) {
+            continue;
+        }
+        for pod in pods
+            .iter()
+            .filter(|it| matches!(outcome(it), Attempt::Failed(_)))
+        {
+            last_failure = last_failure.max(Some((pod.creation_timestamp(), !has_ended(job))));
+            let is_stopping = pod.metadata.deletion_timestamp.is_some()
+                || pod
+                    .spec
+                    .as_ref()
+                    .is_some_and(|it| it.active_deadline_seconds == Some(1));
+            if is_held(pod) && !has_stopped(pod) && !is_stopping {
+                found.held.push(Held::Failed {
+                    pod: pod.name_any(),
+                    uid: pod.uid().unwrap_or_default(),
+                });
+            }
+        }
+    }
+    found.retries = last_failure.map(|(_, retries)| retries);
+    found
+}
+
 pub(crate) fn has_ended(job: &Job) -> bool {
+    if job.annotations().load(annotations::COMPLETED) {
+        return true;
+    }
     let conditions = job
         .status
         .iter()

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
+use super::admitted::Admitted;
 use super::compare::{DESIRED_HASH, MANAGED_SEPARATELY, contains, hash};
 use crate::annotations::{self, Annotations};
 use crate::names;
@@ -97,7 +98,16 @@ pub fn merged(desired: &Value, live: &Value) -> Value {
         desired.pointer("/spec/template"),
         live.pointer("/spec/template"),
     ) {
-        object["spec"]["template"] = template(ours, theirs, before);
+        object["spec"]["template"] =
+            if is_template_written(desired, live) && has_template(desired, live) {
+                theirs.clone()
+            } else {
+                template(ours, theirs, before)
+            };
+        object["metadata"]["annotations"].store_any(
+            Admitted::ANNOTATION,
+            before.load(Admitted::ANNOTATION).as_ref(),
+        );
     }
     object
 }
@@ -197,9 +207,6 @@ fn merge_spec(object: &mut Value, live: &Value) {
 
 fn template(ours: &Value, live: &Value, before: &Value) -> Value {
     let written = before.load(annotations::TEMPLATE);
-    if written == Some(&hash(ours)) && contains(ours, live) {
-        return live.clone();
-    }
     let owned = written.map(|_| {
         before
             .load(annotations::POD_METADATA)
@@ -220,7 +227,8 @@ pub(crate) fn has_template(desired: &Value, live: &Value) -> bool {
         &desired["spec"]["template"],
         live["metadata"]["annotations"].load(annotations::TEMPLATE),
     );
-    recorded.is_none_or(|it| *it == hash(ours)) && contains(ours, &live["spec"]["template"])
+    recorded.is_none_or(|it| *it == hash(ours))
+        && (contains(ours, &live["spec"]["template"]) || Admitted::of(live).is_some())
 }
 
 /// Returns whether the live pod template was written from the desired one. Where they differ, an

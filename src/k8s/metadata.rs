@@ -74,6 +74,19 @@ fn add(metadata: &mut Value, (field, index): (&str, &str), entries: &BTreeMap<St
     metadata["annotations"][index] = json!(keys.into_iter().collect::<Vec<_>>().join(","));
 }
 
+/// Has cert-manager pass the inherited metadata on to the Secret of a Certificate.
+pub(crate) fn with_secret_template(mut certificate: Value, inherited: &InheritedMetadata) -> Value {
+    let mut inherited = inherited.clone();
+    // cert-manager refuses its own annotations there.
+    inherited
+        .annotations
+        .retain(|key, _| !key.starts_with("cert-manager.io/"));
+    if !inherited.is_empty() {
+        certificate["spec"]["secretTemplate"] = json!(inherited);
+    }
+    certificate
+}
+
 /// Returns the metadata for the pods of a Job, and for the Jobs of a CronJob.
 pub(crate) fn of_job_pods(
     inherited: &InheritedMetadata,

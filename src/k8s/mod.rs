@@ -1,5 +1,6 @@
 //! Reads, compares and writes Kubernetes objects. This module has no logic of a particular kind.
 
+pub(crate) mod admitted;
 pub mod caches;
 pub(crate) mod changes;
 pub mod compare;
@@ -8,6 +9,7 @@ pub(crate) mod dry_run;
 pub(crate) mod error;
 pub(crate) mod explain;
 pub(crate) mod followed;
+mod holdup;
 pub(crate) mod jobs;
 pub(crate) mod key;
 pub mod kubelets;

@@ -218,18 +218,16 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
     } else {
         last_error
     };
-    let which = match container.name.as_str() {
-        names::CONTAINER => String::new(),
-        name => format!(" -c {name}"),
-    };
+
     Some(fsm::LastExit {
         code: exit.exit_code,
         reason: exit.reason.unwrap_or_default(),
         log: excerpt(exit.message.as_deref().unwrap_or_default()),
         command: format!(
-            "kubectl logs -n {} {}{which} -p",
+            "kubectl logs -n {} {} -c {} -p",
             pod.namespace().unwrap_or_default(),
-            pod.name_any()
+            pod.name_any(),
+            container.name
         ),
     })
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{container, metadata, volume};
 use crate::annotations::{Annotation, Annotations, Encoding};
-use crate::api::SecurityContextSpec;
+use crate::api::{PodTemplate, SecurityContextSpec};
 use crate::names;
 
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
@@ -109,6 +109,32 @@ impl Template {
         );
     }
 
+    /// Adds what the owner's `podTemplate` has. That names nothing of ours except the first container.
+    pub(crate) fn extend(&mut self, template: Option<&PodTemplate>) {
+        let Some(added) = template.map(PodTemplate::additions) else {
+            return;
+        };
+        adopt_runtime(&mut self.spec, &added);
+        for volume in added.volumes.into_iter().flatten() {
+            push(&mut self.spec.volumes, volume);
+        }
+        for init in added.init_containers.into_iter().flatten() {
+            push(
+                &mut self.spec.init_containers,
+                container::unprivileged(init),
+            );
+        }
+        for added in added.containers {
+            if added.name == self.main.name {
+                for mount in added.volume_mounts.into_iter().flatten() {
+                    push(&mut self.main.volume_mounts, mount);
+                }
+            } else {
+                self.spec.containers.push(container::unprivileged(added));
+            }
+        }
+    }
+
     /// Prefers the node of the pods with these labels.
     pub(crate) fn prefer_node_of(&mut self, labels: BTreeMap<String, String>) {
         let terms = &mut self
@@ -128,6 +154,30 @@ impl Template {
     fn pod_affinity(&mut self) -> &mut PodAffinity {
         let affinity = self.spec.affinity.get_or_insert_default();
         affinity.pod_affinity.get_or_insert_default()
+    }
+}
+
+/// Adds the settings of `from` that say how containers are pulled and run, and how they resolve names.
+pub(crate) fn adopt_runtime(pod: &mut PodSpec, from: &PodSpec) {
+    fn fill<T: Clone>(field: &mut Option<T>, from: Option<&T>) {
+        *field = field.take().or_else(|| from.cloned());
+    }
+    fill(
+        &mut pod.runtime_class_name,
+        from.runtime_class_name.as_ref(),
+    );
+    fill(&mut pod.host_users, from.host_users.as_ref());
+    fill(&mut pod.dns_config, from.dns_config.as_ref());
+    fill(&mut pod.host_aliases, from.host_aliases.as_ref());
+    for secret in from.image_pull_secrets.iter().flatten() {
+        if !pod
+            .image_pull_secrets
+            .iter()
+            .flatten()
+            .any(|it| it == secret)
+        {
+            push(&mut pod.image_pull_secrets, secret.clone());
+        }
     }
 }
 

@@ -2,15 +2,17 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
+use kube::core::object::HasStatus;
 use rivven_fsm::Phase;
 
 use crate::api::{
     RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
 };
 
-pub(crate) trait CommonStatus: Resource {
+pub(crate) trait CommonStatus: Resource + HasStatus {
     fn phase(&self) -> Option<Phase>;
     fn conditions(&self) -> &[Condition];
+    fn set_message(status: &mut Self::Status, message: String);
 }
 
 macro_rules! common_status {
@@ -22,6 +24,10 @@ macro_rules! common_status {
 
             fn conditions(&self) -> &[Condition] {
                 self.status.as_ref().map_or(&[], |status| &status.conditions)
+            }
+
+            fn set_message(status: &mut Self::Status, message: String) {
+                status.message = Some(message);
             }
         }
     )+};

@@ -27,6 +27,29 @@ pub struct Cli {
     pub run: RunArgs,
 }
 
+/// The whole command line. The released [`Cli`] and [`RunArgs`] cannot get more fields.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "rivven-operator", about, long_about = None)]
+#[non_exhaustive]
+pub struct CommandLine {
+    /// The command and the other flags.
+    #[command(flatten)]
+    pub cli: Cli,
+
+    /// Let specs have a podTemplate. Their authors can then run any image that --allowed permits.
+    #[arg(long, env = "ALLOW_POD_TEMPLATE")]
+    pub allow_pod_template: bool,
+
+    /// The service accounts whose token a podTemplate may mount, separated by commas.
+    #[arg(
+        long,
+        env = "ALLOWED_TOKENS",
+        value_name = "NAMESPACE/NAME",
+        value_delimiter = ','
+    )]
+    pub allowed_tokens: Vec<String>,
+}
+
 /// What else the binary can do.
 #[derive(Clone, Debug, Subcommand, PartialEq, Eq)]
 pub enum Command {

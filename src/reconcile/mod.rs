@@ -23,6 +23,7 @@ use crate::k8s::key::identity;
 use crate::k8s::malformed::recorded_status;
 use crate::k8s::read::Reading;
 use crate::k8s::write::error::StepError;
+use crate::memory::Rejection;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
 pub(crate) use context::Reconciled;
@@ -159,16 +160,29 @@ impl<'a, K: Reconciler> Run<'a, K> {
             && decision.steps.iter().any(StepRules::needs_live_read)
     }
 
-    /// Returns false if a step failed.
+    /// Returns false if a step failed. A refusal is remembered for the status, and is retried only rarely.
     async fn execute_additions(&mut self, observed: &K::Observed) -> bool {
         let mut events = StepReporter::new(self.ctx, observed);
         let mut is_done = true;
-        for step in K::additions(observed).steps {
-            let result = Box::pin(self.object.execute_addition(self.ctx, &step)).await;
+        let memory = &self.ctx.observer.memory;
+        let uid = self.object.uid().unwrap_or_default();
+        let steps = K::additions(observed).steps;
+        let mut refused = memory.update(&uid, |it| std::mem::take(&mut it.refused_additions));
+        refused.retain(|(step, refusal)| steps.contains(step) && !refusal.observed().retry);
+        for step in steps {
+            if refused.iter().any(|it| it.0 == step) {
+                is_done = false;
+                continue;
+            }
+            let result = Box::pin(self.object.execute_addition(self.ctx, observed, &step)).await;
             self.ctx.record_write(self.object.meta());
             Box::pin(events.outcome(&self.object, step.name(), &result)).await;
             is_done &= result.is_ok();
+            if let Some(error) = result.err().filter(StepError::is_refusal) {
+                refused.push((step, Rejection::new(error.to_string())));
+            }
         }
+        memory.update(&uid, |it| it.refused_additions = refused);
         is_done
     }
 

@@ -18,7 +18,7 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::key::{Namespaced, identity};
 use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
-use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::error::StepResult;
 use crate::observer::Observer;
 
 /// The default of [`Reconciler::status_interval`].
@@ -94,14 +94,15 @@ pub(crate) trait Reconciler:
         step: &Self::Step,
     ) -> impl Future<Output = StepResult> + Send;
 
-    /// Runs a step of [`Self::additions`].
+    /// Runs a step of [`Self::additions`]. Those that end Jobs are the same for all kinds.
     fn execute_addition(
         &mut self,
-        _ctx: &Context,
+        ctx: &Context,
+        _observed: &Self::Observed,
         step: &later::Step,
     ) -> impl Future<Output = StepResult> + Send {
-        let why = format!("{} is not a step of a {}", step.name(), Self::KIND);
-        std::future::ready(Err(StepError::Internal(why)))
+        let [namespace, ..] = identity(self.meta());
+        ctx.executor.end_job(namespace, step)
     }
 
     /// Drops the connections and credentials of a deleted object.

@@ -22,6 +22,25 @@ use crate::k8s::write::executor::Executor;
 use crate::k8s::write::status;
 use crate::process::metrics::Metrics;
 
+fn new_status<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    observed: &K::Observed,
+    decision: &Decision<K::Step>,
+) -> K::Status {
+    let [.., uid] = identity(object.meta());
+    let refusal = ctx.observer.memory.get(uid, |state| {
+        let (step, refusal) = state.refused_additions.first()?;
+        Some(format!("{} is refused: {}", step.name(), refusal.message))
+    });
+    let mut status = object.new_status(observed, decision, ctx.now());
+    K::set_message(
+        &mut status,
+        K::additions(observed).message(decision, refusal.as_deref()),
+    );
+    status
+}
+
 /// Returns how long a changed status waits, so that changes in quick succession cost one write.
 ///
 /// A new phase and the answer to a new spec never wait. Nor does the status before a step: that write
@@ -42,7 +61,7 @@ pub(super) fn status_delay<K: Reconciler>(
     let written_at = memory.get(meta.uid.as_deref()?, |state| state.status_written_at)?;
     let wait = K::status_interval(decision.phase).saturating_sub(written_at.elapsed());
     let has_changed =
-        || json!(object.new_status(observed, decision, ctx.now())) != json!(object.status());
+        || json!(new_status(ctx, object, observed, decision)) != json!(object.status());
     (!wait.is_zero() && has_changed()).then_some(wait)
 }
 
@@ -55,7 +74,7 @@ pub(super) async fn decision<K: Reconciler>(
     decision: &Decision<K::Step>,
 ) -> Result<(), StepError> {
     let (executor, empty) = (&ctx.executor, K::Status::default());
-    let status = object.new_status(observed, decision, ctx.now());
+    let status = new_status(ctx, object, observed, decision);
     let (before, began) = (object.status().unwrap_or(&empty), Instant::now());
     let written = executor
         .write_status::<K>(object.meta(), before, &status)

@@ -7,6 +7,7 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::backup::Missed;
+use rivven_fsm::later::Additions;
 use rivven_fsm::restore::{Findings, Input, Step};
 use rivven_fsm::{Decision, Kind, Subject};
 
@@ -14,11 +15,14 @@ use self::execute::{record_outcome, restore_step};
 use self::observe::{RestoreView, observe_restore};
 use crate::api::RivvenRestore;
 use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{jobs_of, observe_jobs};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
 use crate::shared::archive::{find_risks, missing_pod};
+use crate::shared::brokers::newest_broker;
 
 pub(crate) struct Observed {
     view: RestoreView,
@@ -48,7 +52,12 @@ impl Reconciler for RivvenRestore {
             &spec.inherited_metadata,
             &spec.source,
         );
-        findings.job.missing_pod = missing_pod(observer, self, names::RESTORE).await;
+        let key = ObjectKey::of(self);
+        let jobs = jobs_of(&observer.caches, key.namespace, key.uid);
+        findings.job.missing_pod = missing_pod(observer, self, names::RESTORE, &jobs).await;
+        findings.job.jobs = observe_jobs(&observer.caches, &jobs, |_| false);
+        findings.job.newest_broker =
+            newest_broker(&observer.caches, (key.namespace, &spec.cluster_ref.name));
         findings.job.login = logins::confirmation(ctx, self).await;
         let lacks = |missed: &Missed| format!("the backup lacks {}", missed.describe());
         findings.incomplete = missed.as_ref().map(lacks);
@@ -61,6 +70,10 @@ impl Reconciler for RivvenRestore {
 
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
         Input::new(subject, &observed.view.observation, &observed.findings).decide()
+    }
+
+    fn additions(observed: &Observed) -> Additions {
+        observed.findings.additions(&observed.view.observation)
     }
 
     fn new_status(

@@ -16,8 +16,8 @@ use serde_json::Value;
 use super::render;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenRestore;
-use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::explain::explain_attempt;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
 use crate::k8s::pod;
@@ -77,13 +77,21 @@ pub(crate) async fn observe_restore(
         requested: fsm::RequestedSpec {
             what: render::fingerprint(spec),
             problems: spec.problems(name),
-            unsupported: archive_unsupported(
-                &observer.caches,
-                &observer.settings,
-                namespace,
-                &spec.cluster_ref.name,
-                &spec.scheduling,
-            ),
+            unsupported: [
+                archive_unsupported(
+                    &observer.caches,
+                    &observer.settings,
+                    namespace,
+                    &spec.cluster_ref.name,
+                    &spec.scheduling,
+                ),
+                observer.settings.refused_of_template(
+                    spec.pod_template.as_ref(),
+                    namespace,
+                    spec.service_account_name.as_deref(),
+                ),
+            ]
+            .concat(),
         },
         cluster: summary::resolve_cluster_despite(
             &observer.caches,
@@ -132,12 +140,13 @@ pub(crate) async fn observe_restore(
     let (mut running, mut missed) = (None, None);
     if let (Some(Presence::Current), Some(live)) = (&observation.job, &live) {
         (running, missed) = add_attempts(
-            &observer.caches,
+            observer,
             &mut observation,
             namespace,
             live,
             (spec.dry_run, now),
-        );
+        )
+        .await;
     }
     let view = RestoreView {
         progress: read_progress(&observer.brokers, running.as_deref()).await,
@@ -149,8 +158,8 @@ pub(crate) async fn observe_restore(
 
 /// Adds the outcomes of the Job's pods to the observation, and returns the running pod and the
 /// records that a successful one lacked.
-fn add_attempts(
-    caches: &Caches,
+async fn add_attempts(
+    observer: &Observer,
     observation: &mut fsm::Observation,
     namespace: &str,
     job: &Value,
@@ -179,16 +188,20 @@ fn add_attempts(
         }
     };
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let mut failed = None;
     let mut running = None;
-    for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => observation.unnoted = Some(done(Some(end))),
-            Attempt::Failed(_) => observation.failed = Some(pod::facts(&attempt)),
+            Attempt::Failed(_) => failed = Some(Arc::clone(&attempt)),
             Attempt::Running => running = Some(Arc::clone(&attempt)),
             Attempt::Disrupted => {}
         }
     }
-    observation.running = running.as_deref().map(pod::facts);
+    observation.failed =
+        explain_attempt(&observer.reader, &observer.memory, failed.as_deref()).await;
+    observation.running =
+        explain_attempt(&observer.reader, &observer.memory, running.as_deref()).await;
     // The pod of a completed Job may have been deleted.
     if observation.unnoted.is_none() && is_complete(job) {
         observation.unnoted = Some(done(None));

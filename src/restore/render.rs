@@ -70,6 +70,7 @@ pub(super) fn pod(name: &str, spec: &RivvenRestoreSpec, image: &str) -> Template
         service_account: spec.service_account_name.as_deref(),
         security_context: pod_spec::storage_security_context(&spec.security_context),
         resources: spec.resources.as_ref(),
+        template: spec.pod_template.as_ref(),
         command: "restore",
         options,
     };

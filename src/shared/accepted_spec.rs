@@ -5,7 +5,7 @@ use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::retention::Scope;
 
 use crate::annotations::{self, Annotation, Annotations, Json};
-use crate::api::{DeleteExpired, RivvenClusterSpec};
+use crate::api::{DeleteExpired, InheritedMetadata, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
@@ -39,4 +39,16 @@ pub(crate) fn is_within_limits(spec: &RivvenClusterSpec) -> bool {
     (1..=99).contains(&spec.replicas)
         && windows.len() <= 16
         && windows.iter().all(|window| window.schedule.len() <= 512)
+}
+
+/// Returns the inherited metadata of the accepted spec. The ConfigMap has it before the StatefulSet is
+/// created, and while that is replaced.
+pub(crate) fn inherited_metadata(
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
+) -> Option<InheritedMetadata> {
+    let map = caches
+        .config_maps
+        .get(cluster.namespace, &names::config_map(cluster.name))?;
+    Some(map.annotations().load(ACCEPTED)?.inherited_metadata)
 }

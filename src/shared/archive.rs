@@ -1,5 +1,8 @@
 //! Checks that backups and restores can use their archive.
 
+use std::sync::Arc;
+
+use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use rivven_fsm::ArchiveJob;
 use rivven_fsm::cluster::{MissingPod, Prerequisite};
@@ -75,15 +78,16 @@ pub(crate) fn find_risks(
         claim.labels().get(names::CLUSTER_UID)?;
         Some(format!("claimName: {name} is the volume of a broker"))
     });
-    job.not_allowed = settings.allowed.refused_of_jobs(inherited);
+    job.not_allowed = settings.allowed.refused_of_metadata(inherited);
     job
 }
 
-/// Explains why a Job or Deployment has no pod. Their `label` names the backup or restore.
+/// Explains why one of `jobs` has no pod, or the Deployment whose `label` names the backup.
 pub(crate) async fn missing_pod(
     observer: &Observer,
     object: &impl ResourceExt,
     label: &str,
+    jobs: &[Arc<Job>],
 ) -> Option<MissingPod> {
     let (caches, namespace, name) = (&observer.caches, object.namespace()?, object.name_any());
     let followers = caches
@@ -101,11 +105,9 @@ pub(crate) async fn missing_pod(
             why: sanitize(why, &[]),
         });
     }
-    let jobs = caches.jobs.select(&namespace, |it| {
-        has_label(&it.metadata, label, &name) && it.spec.is_some() && !has_ended(it)
-    });
     let uid = jobs
         .iter()
+        .filter(|it| !has_ended(it) && it.metadata.deletion_timestamp.is_none())
         .filter_map(|it| it.uid())
         .find(|uid| pods_of_jobs(caches, &namespace, &[uid.as_str()].into()).is_empty())?;
     let why = why_no_pod_of_job(&observer.reader, &observer.memory, &namespace, &uid).await;

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
+use crate::api::PodTemplate;
 use crate::api::backup::{Destination, TopicChoice};
 use crate::k8s::container::{self, amounts};
 use crate::k8s::pod_spec::Template;
@@ -20,6 +21,9 @@ pub(crate) const RESULT: &str = "/dev/termination-log";
 const RETRIES: u32 = 6;
 /// The exit codes for another cluster's archive and for an unconfirmed loss. A retry cannot help.
 const NEEDS_PERSON: [u8; 2] = [3, 4];
+/// The exit code of a restore that names a point or a time which the archive lacks.
+const NO_SUCH_POINT: u8 = 5;
+
 const SECRET_DIR: &str = "/etc/rivven-store";
 
 /// The parameters of a Job.
@@ -31,6 +35,7 @@ pub(crate) struct Run<'a> {
     /// The pod's security context.
     pub security_context: PodSecurityContext,
     pub resources: Option<&'a ResourceRequirements>,
+    pub template: Option<&'a PodTemplate>,
     /// The subcommand.
     pub command: &'static str,
     /// Its options. Those without a value are left out.
@@ -74,6 +79,7 @@ impl Run<'_> {
         if self.archive.use_metadata_server {
             set_env(&mut pod, "RIVVEN_BACKUP_METADATA_LOGIN", "true");
         }
+        pod.extend(self.template);
         pod
     }
 
@@ -106,12 +112,23 @@ impl Run<'_> {
 
 /// Returns the spec of a Job that runs this pod.
 pub(crate) fn job_spec(pod: &Template) -> Value {
+    let mut final_codes = NEEDS_PERSON.to_vec();
+    if pod
+        .main
+        .args
+        .iter()
+        .flatten()
+        .next()
+        .is_some_and(|it| it == "restore")
+    {
+        final_codes.push(NO_SUCH_POINT);
+    }
     json!({
         "backoffLimit": RETRIES,
         "podFailurePolicy": { "rules": [
             // A drain does not count as a failure.
             { "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] },
-            { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": NEEDS_PERSON } },
+            { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": final_codes } },
         ] },
         "template": pod,
     })

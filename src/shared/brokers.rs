@@ -95,3 +95,16 @@ pub(crate) async fn admin_broker(
     }
     running.into_iter().next()
 }
+
+/// Returns the pod of the broker that restarted last.
+pub(crate) fn newest_broker(
+    caches: &Caches,
+    (namespace, cluster): (&str, &str),
+) -> Option<rivven_fsm::cluster::Pod> {
+    let pods = caches.pods.select_by_metadata(namespace, |it| {
+        names::ordinal(cluster, it.name.as_deref().unwrap_or_default()).is_some()
+    });
+    pods.iter()
+        .map(|it| pod::facts(it))
+        .max_by_key(|it| it.created)
+}

@@ -12,7 +12,7 @@ use super::archive_job::archive_id;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenBackup;
 use crate::k8s::caches::Caches;
-use crate::k8s::jobs::{Attempt, outcome};
+use crate::k8s::jobs::has_stopped;
 use crate::k8s::ownership::has_label;
 use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
@@ -181,7 +181,7 @@ pub(crate) fn follower_pods(caches: &Caches, namespace: &str, backup: &str) -> V
         .select_by_metadata(namespace, |pod| has_label(pod, names::BACKUP, backup));
     pods.retain(|pod| {
         let mut owners = pod.owner_references().iter();
-        owners.all(|owner| owner.kind != "Job") && matches!(outcome(pod), Attempt::Running)
+        owners.all(|owner| owner.kind != "Job") && !has_stopped(pod)
     });
     pods
 }

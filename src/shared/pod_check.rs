@@ -2,21 +2,26 @@
 //!
 //! Its pod has the placement and the images of the new one, and runs them with `--version`. It
 //! requests only what the new pod needs in addition, because the running one still holds its share
-//! of the node and of the quota. It mounts no volume, and has no priority that could preempt others.
+//! of the node and of the quota. It mounts only the volumes of a `podTemplate`, and has no priority that
+//! could preempt others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Affinity, Container, EnvVar, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, EnvVar, PodSpec, ResourceRequirements, Volume,
+};
 use kube::ResourceExt;
 use rivven_fsm::change::JobProgress;
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::cluster::image_check::ImageCheck;
+use rivven_fsm::cluster::{self as fsm, Presence};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
+use crate::api::PodTemplate;
+use crate::api::pod_template::containers;
 use crate::k8s::container::{amounts, request, total};
 use crate::k8s::dry_run;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
@@ -24,13 +29,17 @@ use crate::k8s::jobs::{compare_job, is_complete, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod;
-use crate::k8s::pod_spec::{Template, non_empty};
+use crate::k8s::pod_spec::{Template, adopt_runtime, non_empty};
 use crate::k8s::read::Reader;
 use crate::names;
 use crate::observer::Observer;
 
 /// The least that a container of the Job requests, in millicores and in MiB.
 const LEAST: [i128; 2] = [100, 64];
+
+/// The command of a container from a `podTemplate`. It does not exist, so the Job pulls the image and
+/// creates the container, but runs no program that could act a second time.
+const NO_PROGRAM: &str = "/rivven-checks-only-the-image";
 
 /// A running pod and its successor.
 pub(crate) struct Change<'a> {
@@ -43,6 +52,7 @@ impl Change<'_> {
     pub(crate) fn needs_job(&self) -> bool {
         let tried = |pod: &Template| PodSpec {
             containers: essential(pod).map(trial_of).collect(),
+            volumes: added_volumes(pod),
             ..placement(&pod.spec)
         };
         tried(self.before) != tried(self.after) || self.increase().iter().any(|more| *more > 0)
@@ -72,7 +82,11 @@ impl Change<'_> {
         // The little that a new trimmer requests is not worth a Job.
         let had_trimmer = self.before.containers().any(is_trimmer);
         [("cpu", 1_000_000), ("memory", 1_000_000_000 << 20)].map(|(resource, unit)| {
-            let counted = pod.containers().filter(|it| had_trimmer || !is_trimmer(it));
+            let init = pod.spec.init_containers.iter().flatten();
+            let counted = pod
+                .containers()
+                .chain(init.filter(|it| it.restart_policy.is_some()))
+                .filter(|it| had_trimmer || !is_trimmer(it));
             total(counted.filter_map(|it| request(it, resource))) / unit
         })
     }
@@ -105,6 +119,7 @@ impl Change<'_> {
             print_version(&after.main, requests),
             PodSpec {
                 containers: sidecars.map(|it| print_version(it, LEAST)).collect(),
+                volumes: added_volumes(after),
                 restart_policy: Some("Never".into()),
                 termination_grace_period_seconds: Some(1),
                 security_context: after.spec.security_context.clone(),
@@ -132,13 +147,33 @@ fn is_trimmer(container: &Container) -> bool {
 
 /// Returns the containers without which the pod does not serve.
 fn essential(pod: &Template) -> impl Iterator<Item = &Container> {
-    pod.containers().filter(|container| !is_trimmer(container))
+    let init = pod
+        .spec
+        .init_containers
+        .iter()
+        .flatten()
+        .filter(|it| is_added(it));
+    pod.containers().filter(|it| !is_trimmer(it)).chain(init)
+}
+
+/// Returns true for a container of a `podTemplate`.
+pub(crate) fn is_added(container: &Container) -> bool {
+    !names::CONTAINERS.contains(&container.name.as_str())
+}
+
+fn added_volumes(pod: &Template) -> Option<Vec<Volume>> {
+    let volumes = pod.spec.volumes.iter().flatten();
+    non_empty(
+        &volumes
+            .filter(|it| !names::VOLUMES.contains(&it.name.as_str()))
+            .cloned()
+            .collect(),
+    )
 }
 
 /// Returns the fields that decide which nodes can run a pod and pull its images.
 fn placement(pod: &PodSpec) -> PodSpec {
-    PodSpec {
-        image_pull_secrets: pod.image_pull_secrets.clone(),
+    let mut placement = PodSpec {
         node_selector: pod.node_selector.clone(),
         tolerations: pod.tolerations.clone(),
         affinity: Some(Affinity {
@@ -146,7 +181,9 @@ fn placement(pod: &PodSpec) -> PodSpec {
             ..Default::default()
         }),
         ..Default::default()
-    }
+    };
+    adopt_runtime(&mut placement, pod);
+    placement
 }
 
 /// Returns what can keep a container from starting. That includes the user's variables from Secrets
@@ -158,11 +195,19 @@ fn trial_of(container: &Container) -> Container {
             && from.is_some_and(|it| it.secret_key_ref.is_some() || it.config_map_key_ref.is_some())
     };
     let variables = container.env.iter().flatten().filter(refers);
+    let mounts = container.volume_mounts.iter().flatten();
+    let mounts = mounts.filter(|it| !names::VOLUMES.contains(&it.name.as_str()));
     Container {
         name: container.name.clone(),
         image: container.image.clone(),
         image_pull_policy: container.image_pull_policy.clone(),
-        command: container.command.clone(),
+        command: if is_added(container) {
+            Some(vec![NO_PROGRAM.into()])
+        } else {
+            container.command.clone()
+        },
+        volume_mounts: non_empty(&mounts.cloned().collect()),
+        env_from: container.env_from.clone(),
         env: non_empty(&variables.cloned().collect()),
         security_context: container.security_context.clone(),
         termination_message_policy: container.termination_message_policy.clone(),
@@ -218,28 +263,53 @@ pub(crate) async fn lacks_reference(
     reader: &Reader,
     namespace: &str,
     env: &[EnvVar],
-    mut secrets: Vec<&String>,
+    template: Option<&PodTemplate>,
+    secrets: Vec<&String>,
 ) -> bool {
-    for variable in env {
-        let Some(from) = &variable.value_from else {
-            continue;
-        };
+    let added = template.map(PodTemplate::additions).unwrap_or_default();
+    let mut secrets: Vec<_> = secrets.into_iter().map(|name| (name, None)).collect();
+    let mut maps = Vec::new();
+    let variables = env
+        .iter()
+        .chain(containers(&added).flat_map(|it| &it.env).flatten());
+    for from in variables.flat_map(|it| &it.value_from) {
         secrets.extend(
             from.secret_key_ref
                 .as_ref()
-                .filter(|it| it.optional != Some(true))
-                .map(|it| &it.name),
+                .map(|it| (&it.name, it.optional)),
         );
-        if let Some(map) = from
-            .config_map_key_ref
-            .as_ref()
-            .filter(|it| it.optional != Some(true))
-            && let Ok(None) = reader.json("ConfigMap", namespace, &map.name).await
-        {
+        maps.extend(
+            from.config_map_key_ref
+                .as_ref()
+                .map(|it| (&it.name, it.optional)),
+        );
+    }
+    for from in containers(&added).flat_map(|it| &it.env_from).flatten() {
+        secrets.extend(from.secret_ref.as_ref().map(|it| (&it.name, it.optional)));
+        maps.extend(
+            from.config_map_ref
+                .as_ref()
+                .map(|it| (&it.name, it.optional)),
+        );
+    }
+    for volume in added.volumes.iter().flatten() {
+        secrets.extend(
+            volume
+                .secret
+                .as_ref()
+                .and_then(|it| Some((it.secret_name.as_ref()?, it.optional))),
+        );
+        maps.extend(volume.config_map.as_ref().map(|it| (&it.name, it.optional)));
+    }
+    for references in [&mut secrets, &mut maps] {
+        references.retain(|(_, optional)| *optional != Some(true));
+    }
+    for (name, _) in maps {
+        if let Ok(None) = reader.json("ConfigMap", namespace, name).await {
             return true;
         }
     }
-    for name in secrets {
+    for (name, _) in secrets {
         if let Ok(None) = reader.secret_version(namespace, name, Duration::ZERO).await {
             return true;
         }
@@ -270,30 +340,31 @@ pub(crate) async fn progress(
         *desired = None;
         progress.state = Some(ImageCheck::Blocked { why });
     } else {
-        let (state, container) = progress_of(observer, owner, job, live).await;
+        let (state, is_of_sidecar) = progress_of(observer, owner, job, live).await;
         progress.state = Some(state);
-        progress.is_of_proxy = container != names::CONTAINER;
+        progress.is_of_proxy = is_of_sidecar;
     }
     progress
 }
 
+/// Also returns whether the state is that of a sidecar.
 async fn progress_of(
     observer: &Observer,
     owner: ObjectKey<'_>,
     desired: &Value,
     live: Option<&Value>,
-) -> (ImageCheck, &'static str) {
+) -> (ImageCheck, bool) {
     let job = match (compare_job(Some(desired), live, owner.uid), live) {
         (Some(Presence::Current), Some(job)) if is_complete(job) => {
-            return (ImageCheck::Passed, names::CONTAINER);
+            return (ImageCheck::Passed, false);
         }
         (Some(Presence::Current), Some(job)) => job,
         (Some(Presence::Foreign { owner }), _) => {
             let name = desired["metadata"]["name"].as_str().unwrap_or_default();
             let why = format!("Job {name} belongs to {owner}");
-            return (ImageCheck::Blocked { why }, names::CONTAINER);
+            return (ImageCheck::Blocked { why }, false);
         }
-        _ => return (ImageCheck::Pending, names::CONTAINER),
+        _ => return (ImageCheck::Pending, false),
     };
     let (reader, memory, namespace) = (&observer.reader, &observer.memory, owner.namespace);
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
@@ -305,22 +376,30 @@ async fn progress_of(
             why_no_pod_of_job(reader, memory, namespace, uid).await
         };
         let check = why.map_or(ImageCheck::Pending, |why| ImageCheck::Blocked { why });
-        return (check, names::CONTAINER);
+        return (check, false);
     };
     let has_started = |name| pod::container_facts(&newest, name).has_started() == Some(true);
-    let proxy_is_late = pod::container_status(&newest, names::PROXY_CONTAINER).is_some()
-        && has_started(names::CONTAINER)
-        && !has_started(names::PROXY_CONTAINER);
-    let container = if proxy_is_late {
-        names::PROXY_CONTAINER
-    } else {
-        names::CONTAINER
-    };
-    let mut pod = pod::container_facts(&newest, container);
+    // Any container that does not start, also an injected one, would keep the new pod from being ready.
+    let all = newest
+        .status
+        .iter()
+        .flat_map(|it| &it.container_statuses)
+        .flatten();
+    let late = all
+        .map(|it| it.name.as_str())
+        .find(|it| has_started(names::CONTAINER) && !has_started(it));
+    let mut pod = pod::container_facts(&newest, late.unwrap_or(names::CONTAINER));
+    if let (Some(name), true, fsm::Container::Waiting { message, .. }) =
+        (late, !pod.is_starting(), &mut pod.container)
+    {
+        *message = format!("container {name}: {message}");
+    }
     if let Some(exit) = &mut pod.last_exit {
         // Its container never restarts, so it has no previous log.
         exit.command = exit.command.trim_end_matches(" -p").to_owned();
     }
-    explain_start(reader, memory, namespace, &mut pod).await;
-    (ImageCheck::Started(Box::new(pod)), container)
+    if !has_started(names::CONTAINER) {
+        explain_start(reader, memory, &newest, &mut pod).await;
+    }
+    (ImageCheck::Started(Box::new(pod)), late.is_some())
 }

@@ -58,6 +58,10 @@ pub(super) async fn step(
     executor.read_cache.remove(&key.cache_key(CACHED_SECRET));
     let data = Some(json!(passwords.data(&view.connection)));
     executor
-        .write(Some(&secret::object(key)), view.live.as_ref(), data)
+        .write(
+            Some(&secret::object(key, &view.inherited)),
+            view.live.as_ref(),
+            data,
+        )
         .await
 }

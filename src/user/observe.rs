@@ -5,16 +5,16 @@ use std::sync::Arc;
 use chrono::TimeDelta;
 use kube::ResourceExt;
 use rivven_broker_client::scram::Verifier;
-use rivven_fsm::Reason;
 use rivven_fsm::access::{Confirmation, Proxy};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::user::{Observation, Rotation};
+use rivven_fsm::{Cause, Reason};
 use serde_json::Value;
 
 use super::secret::{self, Passwords};
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenCluster, RivvenUser};
+use crate::api::{InheritedMetadata, RivvenCluster, RivvenUser};
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
@@ -26,6 +26,7 @@ use crate::memory::Access;
 use crate::names;
 use crate::observer::Observer;
 use crate::reconcile::Context;
+use crate::shared::accepted_spec::inherited_metadata;
 use crate::shared::access::roles::Roles;
 use crate::shared::access::{logins, state};
 use crate::shared::cluster_ref::resolve_cluster;
@@ -47,6 +48,7 @@ pub(crate) struct UserView {
     pub(super) followed: Option<String>,
     /// The current password in the cluster's policy, which outlives a deleted Secret.
     pub(super) in_use: Option<Verifier>,
+    pub(super) inherited: InheritedMetadata,
 }
 
 struct LiveSecret {
@@ -72,6 +74,7 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
         connection: Texts::new(),
         followed: None,
         in_use: None,
+        inherited: InheritedMetadata::default(),
     };
     let (namespace, name) = reference.target(key.namespace);
     let found = caches.clusters.get(namespace, name);
@@ -96,6 +99,7 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
     } else if seen.cluster != Cluster::NotAllowed {
         view.connection = connection(&ctx.observer, ObjectKey::of(cluster), &seen.login);
         add_followed(&ctx.observer, user, &mut view).await;
+        add_metadata(&ctx.observer, user, ObjectKey::of(cluster), &mut view);
         add_secret(ctx, user, &mut view).await?;
         add_proxy(ctx, user, (cluster, &access), &mut view);
     }
@@ -115,6 +119,33 @@ fn connection(observer: &Observer, cluster: ObjectKey<'_>, login: &str) -> Texts
         .into_iter()
         .chain(ca.map(|ca| (names::AUTHORITIES_KEY, ca)));
     entries.map(|(key, text)| (key.to_owned(), text)).collect()
+}
+
+fn add_metadata(
+    observer: &Observer,
+    user: &RivvenUser,
+    cluster: ObjectKey<'_>,
+    view: &mut UserView,
+) {
+    // An annotation can have a Secret copied, so the cluster's do not reach those of other teams.
+    if cluster.namespace == ObjectKey::of(user).namespace {
+        view.inherited = inherited_metadata(&observer.caches, cluster).unwrap_or_default();
+    }
+    let own = &user.spec.inherited_metadata;
+    let invalid = own
+        .problems()
+        .into_iter()
+        .map(|it| Cause::new(Reason::InvalidSpec, it));
+    let refused = observer
+        .settings
+        .allowed
+        .refused_of_metadata(own)
+        .into_iter();
+    let refused = refused.map(|it| Cause::new(Reason::NotAllowedByInstallation, it));
+    view.observation.refusals = invalid.chain(refused).collect();
+    if view.observation.refusals.is_empty() {
+        view.inherited = std::mem::take(&mut view.inherited).with(own);
+    }
 }
 
 async fn add_followed(observer: &Observer, user: &RivvenUser, view: &mut UserView) {
@@ -150,7 +181,7 @@ async fn add_secret(
     }
     let presence = compare_object(
         &ctx.observer.memory,
-        &secret::object(key),
+        &secret::object(key, &view.inherited),
         Some(&live.object),
         key.uid,
     );
@@ -225,7 +256,7 @@ fn add_proxy(
     let roles = written.filter(|_| !user.spec.roles.is_empty());
     let roles = roles.map(|it| Roles::of(&it.data)).unwrap_or_default();
     let (mut desired, refusals) = logins::user_rights(user, cluster, &roles);
-    seen.refusals = refusals;
+    seen.refusals.extend(refusals);
     let uid = ObjectKey::of(user).uid;
     let in_use = written.and_then(|it| it.policy.users.get(&seen.login)?.passwords.first());
     view.in_use = in_use.filter(|it| it.salt == logins::salt(uid)).cloned();

@@ -140,13 +140,13 @@ pub(super) fn is_restored(live: &Value, data: &Texts, login: &str) -> bool {
 }
 
 /// Renders the Secret without its content.
-pub(super) fn object(user: ObjectKey<'_>) -> Value {
+pub(super) fn object(user: ObjectKey<'_>, inherited: &InheritedMetadata) -> Value {
     let owner = Owner {
         kind: "RivvenUser",
         name: user.name,
         namespace: user.namespace,
         uid: user.uid,
-        inherited: &InheritedMetadata::default(),
+        inherited,
     };
     let (label, operator) = names::MANAGED_BY;
     let labels = [(label.to_owned(), operator.to_owned())].into();

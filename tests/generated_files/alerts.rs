@@ -227,7 +227,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="BackupOverdue"}) == 1"#,
                 wait: "5m",
                 summary: "Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue",
-                description: "The newest records are not saved. Check its CronJob and the Kubernetes controller manager.",
+                description: "The newest records are not saved. Its status says whether a run hangs or none has started.",
                 section: "a-backup-is-missing",
                 fires: &[
                     r#"rivven_operator_condition{kind="RivvenBackup",namespace="a",name="x",type="Ready",status="False",reason="BackupOverdue"} 1"#,

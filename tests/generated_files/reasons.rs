@@ -43,7 +43,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Spec and prerequisites",
         "ClusterNotFound ClusterNotReady ClusterStopped ClusterTerminating InvalidSpec Malformed \
          NameCollision NameTooLong NamespaceNotAllowed NoServiceMonitors NotAllowedByInstallation \
-         NotSupportedByOperator PrerequisiteMissing",
+         NotSupportedByOperator BudgetRefused PrerequisiteMissing",
     ),
     (
         "Brokers and pods",
@@ -70,7 +70,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Lost records",
-        "NothingRestored RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing \
+        "NothingRestored RebuildDelayShort RebuildImpossible Rebuilding RecordsGone RecordsLost RecordsMissing \
          UploadsSuperseded VolumeDamaged VolumeLost",
     ),
     (

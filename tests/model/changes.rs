@@ -185,7 +185,7 @@ async fn a_size_without_a_unit_is_reported() {
     ));
     ready(&world, 1).await.unwrap();
     assert!(
-        message(&world).ends_with("you probably meant 10Gi"),
+        message(&world).contains("you probably meant 10Gi;"),
         "{}",
         message(&world)
     );

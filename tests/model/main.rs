@@ -44,6 +44,7 @@ mod oracles;
 mod panics;
 mod phases;
 mod pipelines;
+mod platform;
 mod protection;
 mod rebuild;
 mod rendered;

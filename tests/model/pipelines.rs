@@ -217,7 +217,7 @@ mod long {
         let source = &status["connectors"][0];
         assert_eq!(source["reason"], "ChangesMissing");
         let command = format!(
-            "kubectl exec -n default {} -- /rivven-worker -c /etc/rivven/connect.yaml start-over db",
+            "kubectl exec -n default {} -c rivven -- /rivven-worker -c /etc/rivven/connect.yaml start-over db",
             source["worker"].as_str().unwrap()
         );
         assert!(source["message"].as_str().unwrap().ends_with(&command));

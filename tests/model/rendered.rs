@@ -48,6 +48,7 @@ fn flatten(path: &str, value: &Value, lines: &mut BTreeSet<String>) {
 }
 
 fn fields<B: Served>(world: &World<B>) -> BTreeSet<String> {
+    crate::platform::assert_names_are_reserved(world);
     let mut lines = BTreeSet::new();
     for mut object in KINDS.iter().flat_map(|kind| world.list(kind)) {
         let name = format!(

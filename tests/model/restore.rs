@@ -108,7 +108,7 @@ async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
     world.settle().await.unwrap();
     assert_eq!(
         status(&world)["message"],
-        "1 of 1 broker ready, but the restored backup (20200101T020000Z) had no records"
+        "1 of 1 broker ready, but the restored backup (20200101T020000Z) had no records; warnings: NothingExpires"
     );
     let reported = condition(&status(&world), "RecordsRestored");
     assert_condition(&reported, "False", "NothingRestored");
@@ -118,14 +118,20 @@ async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
 
     world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
     world.settle().await.unwrap();
-    assert_eq!(status(&world)["message"], "1 of 1 broker ready");
+    assert_eq!(
+        status(&world)["message"],
+        "1 of 1 broker ready; warnings: NothingExpires"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_with_records_is_not_reported_as_empty() {
     let world = begun(restored("x", "Retain"), written());
     world.settle().await.unwrap();
-    assert_eq!(status(&world)["message"], "1 of 1 broker ready");
+    assert_eq!(
+        status(&world)["message"],
+        "1 of 1 broker ready; warnings: NothingExpires"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,7 +143,7 @@ async fn an_unreadable_result_counts_neither_as_complete_nor_as_empty() {
         world.settle().await.unwrap();
         assert_eq!(
             status(&world)["message"],
-            "1 of 1 broker ready, but the restored backup lacks an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log)"
+            "1 of 1 broker ready, but the restored backup lacks an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log); warnings: NothingExpires"
         );
         let reported = condition(&status(&world), "RestoreComplete");
         assert_condition(&reported, "False", "RestoreIncomplete");
@@ -356,5 +362,8 @@ async fn both_kinds_of_restore_report_the_records_that_their_backup_has_missed()
     }
     world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
     world.settle().await.unwrap();
-    assert_eq!(status(&world)["message"], "1 of 1 broker ready");
+    assert_eq!(
+        status(&world)["message"],
+        "1 of 1 broker ready; warnings: NothingExpires"
+    );
 }

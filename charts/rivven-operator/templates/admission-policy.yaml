@@ -70,6 +70,19 @@ spec:
         variables.kind == 'secrets' && request.operation == 'UPDATE' && request.name.endsWith('-user') &&
         !has(oldObject.metadata.ownerReferences) &&
         oldObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'rivven-operator'
+    # An injected container can keep a scheduled backup, or the pod of a failed attempt, from ending.
+    - name: deletesRun
+      expression: >-
+        variables.kind == 'jobs' && request.operation == 'DELETE' && oldObject.metadata.?ownerReferences.orValue([]).exists(by,
+          by.?controller.orValue(false) && by.kind == 'CronJob' &&
+          by.name == 'rivven-backup-' + oldObject.metadata.?labels[?'rivven.io/backup'].orValue(''))
+    - name: stopsAttempt
+      expression: >-
+        variables.kind == 'pods' && request.operation == 'UPDATE' && request.?subResource.orValue('') == '' &&
+        oldObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'rivven-operator' &&
+        oldObject.metadata.?ownerReferences.orValue([]).exists(by, by.?controller.orValue(false) && by.kind == 'Job') &&
+        oldObject.status.?containerStatuses.orValue([]).exists(c, c.name == 'rivven' && has(c.state.terminated)) &&
+        variables.objects.all(o, o.spec.all(key, key == 'activeDeadlineSeconds' || object.spec[?key] == oldObject.spec[?key]))
     - name: templates
       expression: >-
         request.operation == 'DELETE' || !(variables.kind in ['cronjobs', 'deployments', 'jobs', 'statefulsets']) ? [] :
@@ -80,7 +93,10 @@ spec:
           !t.spec.?automountServiceAccountToken.orValue(true) &&
           !t.spec.?hostNetwork.orValue(false) && !t.spec.?hostPID.orValue(false) && !t.spec.?hostIPC.orValue(false) &&
           t.spec.?volumes.orValue([]).all(v, !has(v.hostPath) &&
-            v.?projected.?sources.orValue([]).all(s, !has(s.serviceAccountToken))) &&
+            v.?projected.?sources.orValue([]).all(s, !has(s.serviceAccountToken)
+            {{- with (.Values.allowed).serviceAccountTokens }} ||
+              request.namespace + '/' + t.spec.?serviceAccountName.orValue('default') in {{ toJson . }}
+            {{- end }})) &&
           [t.spec.containers, t.spec.?initContainers.orValue([])].all(list, list.all(c,
             !c.?securityContext.?privileged.orValue(false) && !c.?securityContext.?capabilities.?add.hasValue())))
   validations:
@@ -109,7 +125,7 @@ spec:
       message: the operator may write finalizers, annotations and the status of custom resources, and not their spec
     - expression: >-
         request.resource.group in ['rivven.io', 'events.k8s.io', 'coordination.k8s.io'] ||
-        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] ||
+        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] || variables.deletesRun ||
         (variables.adoptsSecret ? [object] : variables.objects).all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
           has(by.controller) && by.controller && by.apiVersion.startsWith('rivven.io/') && (
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
@@ -134,18 +150,18 @@ spec:
     - expression: "!variables.createsPod || request.?dryRun.orValue(false)"
       message: the operator may create pods only as a dry run
     - expression: >-
-        variables.kind != 'pods' || variables.createsPod ||
+        variables.kind != 'pods' || variables.createsPod || variables.stopsAttempt ||
         request.name.matches('^rivven-.+-[0-9]+$') && variables.objects.all(o, request.subResource == 'eviction' ||
           has(o.metadata.labels) && 'rivven.io/cluster' in o.metadata.labels)
-      message: the operator may stop only pods of brokers
+      message: the operator may stop only pods of brokers, and pods of its Jobs whose own container has exited
     - expression: >-
         variables.kind != 'pods' || request.operation != 'UPDATE' || request.?subResource.orValue('') != '' ||
-        object.spec == oldObject.spec && object.metadata.labels == oldObject.metadata.labels &&
+        (object.spec == oldObject.spec || variables.stopsAttempt) && object.metadata.labels == oldObject.metadata.labels &&
         object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
         object.metadata.?finalizers == oldObject.metadata.?finalizers &&
-        variables.objects.all(o, o.metadata.?annotations.orValue({}).all(key, key == 'rivven.io/access-refreshed-at' ||
+        variables.objects.all(o, o.metadata.?annotations.orValue({}).all(key, key in ['rivven.io/access-refreshed-at', 'rivven.io/resized'] ||
           object.metadata.?annotations[?key] == oldObject.metadata.?annotations[?key]))
-      message: the operator may change only the annotation rivven.io/access-refreshed-at of a pod
+      message: the operator may change only the annotations rivven.io/access-refreshed-at and rivven.io/resized of a pod
     - expression: request.resource.group != 'events.k8s.io' || object.regarding.apiVersion.startsWith('rivven.io/')
       message: the operator may write only Events about its custom resources
     - expression: >-

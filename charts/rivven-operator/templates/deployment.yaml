@@ -83,7 +83,15 @@ spec:
               value: {{ .Values.backupImage | default (include "rivven-operator.image" .) | quote }}
             {{- with .Values.allowed }}
             - name: ALLOWED
-              value: {{ toJson . | squote }}
+              value: {{ omit . "podTemplate" "serviceAccountTokens" | toJson | squote }}
+            {{- if .podTemplate }}
+            - name: ALLOW_POD_TEMPLATE
+              value: "true"
+            {{- end }}
+            {{- with .serviceAccountTokens }}
+            - name: ALLOWED_TOKENS
+              value: {{ join "," . | quote }}
+            {{- end }}
             {{- end }}
             {{- if (.Values.volumeFigures).enabled }}
             - name: VOLUME_FIGURES_ACCOUNT

@@ -10,7 +10,7 @@ use clap::Args;
 use futures::{AsyncBufReadExt, StreamExt};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, ListParams, LogParams, PostParams};
+use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
 use rivven_operator::names;
@@ -242,8 +242,21 @@ async fn run(
     }
     let job: Job = serde_json::from_value(job).map_err(|error| Error::Usage(error.to_string()))?;
     let jobs = server.api::<Job>();
+    let last_success = async || {
+        let backup = server
+            .get::<RivvenBackup>(backup)
+            .await?
+            .unwrap_or_default();
+        Ok::<_, Error>(backup["metadata"]["annotations"][names::LAST_BACKUP].clone())
+    };
+    let before = last_success().await?;
     jobs.create(&PostParams::default(), &job).await?;
-    let done = follow(server, &name).await?;
+    let followed = follow(server, &name).await;
+    // The operator deletes a Job that a sidecar keeps running, as soon as it has recorded the success.
+    let is_recorded = !job.owner_references().is_empty()
+        && jobs.get_opt(&name).await?.is_none()
+        && last_success().await? != before;
+    let done = is_recorded || followed?;
     if !done {
         eprintln!("kubectl rivven: Job {name} failed");
     }
@@ -259,12 +272,34 @@ async fn follow(server: &Server, name: &str) -> Result<bool, Error> {
     loop {
         let job = jobs.get_opt(name).await?;
         for pod in pods.list(&own).await? {
-            let phase = pod
+            let containers = pod
                 .status
-                .as_ref()
-                .and_then(|status| status.phase.as_deref());
-            if phase.is_some_and(|phase| phase != "Pending") && shown.insert(pod.name_any()) {
+                .iter()
+                .flat_map(|it| &it.container_statuses)
+                .flatten();
+            let (own, others): (Vec<_>, Vec<_>) =
+                containers.partition(|it| it.name == names::CONTAINER);
+            let Some(state) = own
+                .first()
+                .and_then(|it| it.state.as_ref())
+                .filter(|it| it.waiting.is_none())
+            else {
+                continue;
+            };
+            if shown.insert(pod.name_any()) {
                 show(&pods, &pod.name_any()).await?;
+            }
+            // An injected sidecar may keep the Job from ending. The operator ends only a backup's.
+            if let Some(end) = state.terminated.as_ref().filter(|_| !others.is_empty()) {
+                let is_backup = job
+                    .as_ref()
+                    .is_none_or(|it| !it.owner_references().is_empty());
+                if !is_backup {
+                    jobs.delete(name, &DeleteParams::background()).await?;
+                }
+                if !is_backup || end.exit_code == 0 {
+                    return Ok(end.exit_code == 0);
+                }
             }
         }
         let ended = |how: &str| {
@@ -275,8 +310,7 @@ async fn follow(server: &Server, name: &str) -> Result<bool, Error> {
         match (ended("Complete"), ended("Failed")) {
             (true, _) => return Ok(true),
             (_, true) => return Ok(false),
-            // The operator deletes the Job when the spec changes.
-            _ if job.is_none() && !shown.is_empty() => return Ok(false),
+            _ if job.is_none() => return Ok(false),
             _ => sleep(PACE).await,
         }
     }
@@ -285,6 +319,7 @@ async fn follow(server: &Server, name: &str) -> Result<bool, Error> {
 /// Prints a pod's log. On a terminal, progress is updated in place on one line.
 async fn show(pods: &Api<Pod>, pod: &str) -> Result<(), Error> {
     let params = LogParams {
+        container: Some(names::CONTAINER.to_owned()),
         follow: true,
         ..LogParams::default()
     };
@@ -343,6 +378,7 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
             "serviceAccountName",
             "securityContext",
             "inheritedMetadata",
+            "podTemplate",
         ],
     );
     spec["source"] = backup["destination"].clone();

@@ -182,7 +182,7 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Rebuild(args) => rebuild::run(&args, &cli.target).await,
         Command::Confirm(args) => confirm::run(&args, &cli.target).await,
         Command::Backups => backup::list(&cli.target).await,
-        Command::Backup(args) => backup::now(&args, &cli.target).await,
+        Command::Backup(args) => Box::pin(backup::now(&args, &cli.target)).await,
         Command::Verify(args) => Box::pin(sources::verify(&args, &cli.target)).await,
         Command::Copy(args) => Box::pin(sources::copy(&args, &cli.target)).await,
         Command::Restore(args) => Box::pin(backup::restore(&args, &cli.target)).await,

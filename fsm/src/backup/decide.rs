@@ -111,7 +111,7 @@ fn by_runs(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let Some(last) = observed.last() else {
         return first(observed);
     };
-    // A backup that is still running does not count as overdue.
+    // A backup that is still running has until its `Deadline`.
     let due = observed.due.filter(|_| observed.running.is_none());
     let late = |due: &DateTime<Utc>| (now - *due).to_std().unwrap_or_default() > LATEST_START;
     if let Some(due) = due.filter(late) {

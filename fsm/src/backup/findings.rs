@@ -8,9 +8,11 @@ use super::decide::saved;
 use super::losses::degrade;
 use super::missed::Missed;
 use super::observation::Observation;
+use super::overdue::Deadline;
 use super::step::Step;
 use crate::decision::Decision;
 use crate::facts::{ArchiveJob, Pod, pod_fault};
+use crate::later::Additions;
 use crate::reason::{Cause, Reason};
 use crate::warning::Warning;
 
@@ -39,6 +41,8 @@ pub struct Findings {
     /// What a backup of the broker from before a rebuild has uploaded after it.
     pub superseded: Option<String>,
     pub job: ArchiveJob,
+    /// `None` without a schedule, and while that is suspended.
+    pub deadline: Option<Deadline>,
 }
 
 /// The pod of a continuous backup.
@@ -64,6 +68,13 @@ pub struct Follower {
 }
 
 impl Findings {
+    /// Decides the steps that a [`Decision`] cannot hold.
+    pub fn additions(&self, observed: &Observation) -> Additions {
+        self.job
+            .jobs
+            .additions(observed.unnoted.is_none() && observed.noted.is_some())
+    }
+
     /// Adds the findings to a decision. A backup that is not Ready keeps its own reason.
     pub fn report(
         &self,

@@ -18,12 +18,26 @@ impl Input<'_> {
             observed,
             findings,
         } = *self;
+        let mut observed = observed.clone();
+        observed.failed.take_if(|it| {
+            findings
+                .job
+                .excuses(it, &observed.cluster, observed.recorded)
+        });
+        let observed = &observed;
         let mut decision = subject.name_cluster(decide(observed, subject.now));
         decision = report_losses(decision, observed, subject.key, &findings.protected);
         decision = findings.report(decision, observed, subject.now);
         if let Some(missed) = &findings.missed {
             decision = missed.report(decision, observed, subject.key);
         }
+        if let Some(deadline) = &findings.deadline {
+            decision = deadline.report(decision, observed, subject.now);
+        }
+        decision = findings
+            .job
+            .jobs
+            .report(decision, findings.deadline.is_some());
         let records = |step: &mut Step| matches!(step, Step::Note(_));
         let is_running = observed.running.is_some();
         findings.job.apply(

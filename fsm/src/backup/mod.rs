@@ -8,6 +8,7 @@ mod input;
 mod losses;
 mod missed;
 pub mod observation;
+mod overdue;
 mod step;
 
 pub use decide::{LATEST_START, decide, step_failed};
@@ -16,4 +17,5 @@ pub use input::Input;
 pub use losses::report_losses;
 pub use missed::Missed;
 pub use observation::*;
+pub use overdue::Deadline;
 pub use step::Step;

@@ -10,9 +10,10 @@ use super::image_check::ImageCheck;
 use crate::reason::{Cause, Reason};
 
 /// The fields of a spec that decide which nodes fit.
-const PLACEMENT: [&str; 6] = [
+const PLACEMENT: [&str; 7] = [
     "affinity",
     "nodeSelector",
+    "podTemplate",
     "resources",
     "sidecars",
     "tls",

@@ -1,13 +1,15 @@
 //! The whole decision for a connect, as the operator calls it.
 
 use super::observation::Observation;
+use super::reconnect;
 use super::rollout::{Rollout, decide};
 use super::stale::StaleTables;
 use super::step::Step;
 use super::subscription::SharedGroups;
 use crate::access::Confirmation;
 use crate::decision::Decision;
-use crate::facts::Cluster;
+use crate::facts::{Cluster, Jobs, Pod};
+use crate::later::{self, Additions};
 use crate::reason::Cause;
 use crate::retention::{Losses, report_risks};
 use crate::warning::Warning;
@@ -31,6 +33,29 @@ pub struct Findings {
     pub unreliable_sinks: Vec<String>,
     pub abandoned_slots: Vec<String>,
     pub credentials_in_spec: Vec<String>,
+    /// The Jobs of finite sources.
+    pub jobs: Jobs,
+    /// The pod of the broker that restarted last.
+    pub newest_broker: Option<Pod>,
+    /// A source packs changes for a topic that the cluster's record lacks.
+    pub has_unrecorded_packs: bool,
+}
+
+impl Findings {
+    /// Decides the steps that a [`Decision`] cannot hold.
+    pub fn additions(&self, observed: &Observation) -> Additions {
+        // The write that suspends a source's Job also stores its result.
+        let mut additions = if observed.paused {
+            Additions::default()
+        } else {
+            self.jobs.additions(true)
+        };
+        additions.steps.extend(
+            self.has_unrecorded_packs
+                .then_some(later::Step::RecordPacks),
+        );
+        additions
+    }
 }
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
@@ -44,6 +69,12 @@ impl Input<'_> {
             findings,
         } = *self;
         let mut decision = subject.name_cluster(decide(observed, &findings.rollout, subject.now));
+        decision = reconnect::excuse(
+            decision,
+            observed,
+            findings.newest_broker.as_ref(),
+            subject.now,
+        );
         // Workers that have to stop need no login.
         if observed.deletion.is_none() && observed.cluster != Cluster::NotAllowed {
             decision = findings.login.hold(decision);

@@ -14,6 +14,7 @@ mod input;
 mod latest;
 pub mod observation;
 pub mod placement;
+mod reconnect;
 pub mod rollout;
 mod stale;
 pub mod state;

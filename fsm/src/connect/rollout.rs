@@ -56,7 +56,7 @@ pub fn progress(
 ) -> Progress {
     let has_started = |worker: &Worker| {
         let pod = worker.current().map(|current| &current.pod);
-        pod.is_some_and(|pod| pod.has_started() == Some(true))
+        pod.is_some_and(|pod| pod.has_started() == Some(true) && (new_image || !pod.is_held_up()))
     };
     let desired = &observed.placement.runs;
     let workers = || desired.keys().filter_map(|index| observed.worker(*index));

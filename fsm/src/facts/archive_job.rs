@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::pod::MissingPod;
+use super::cluster::Cluster;
+use super::jobs::Jobs;
+use super::pod::{MissingPod, Pod};
 use crate::access::Confirmation;
 use crate::decision::Decision;
 use crate::phase::{Kind, Phase};
@@ -18,9 +20,24 @@ pub struct ArchiveJob {
     pub on_broker_volume: Option<String>,
     /// Set while a Job or the continuous backup lacks its pod.
     pub missing_pod: Option<MissingPod>,
+    pub jobs: Jobs,
+    /// The pod of the broker that restarted last.
+    pub newest_broker: Option<Pod>,
 }
 
 impl ArchiveJob {
+    /// Whether a restart of the broker explains a `failed` attempt, and another attempt follows. Such a
+    /// failure is not reported, unless the object is Degraded already.
+    pub(crate) fn excuses(&self, failed: &Pod, cluster: &Cluster, recorded: Option<Phase>) -> bool {
+        let has_restarted = self
+            .newest_broker
+            .as_ref()
+            .is_some_and(|it| it.is_up() && it.ready_changed > Some(failed.created));
+        self.jobs.retries == Some(true)
+            && recorded != Some(Phase::Degraded)
+            && (cluster.is_changing() || has_restarted)
+    }
+
     /// A step that records a result needs no login, and must run before the Job can be deleted.
     pub(crate) fn apply<S>(
         &self,

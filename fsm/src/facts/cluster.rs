@@ -32,10 +32,22 @@ pub enum Cluster {
 }
 
 impl Cluster {
-    /// The phase of an object that waits for this cluster. A stopped cluster is not a fault.
-    pub(crate) const fn waiting_phase(&self, recorded: Option<Phase>) -> Phase {
+    /// Whether its brokers are unavailable only because of a planned change.
+    pub(crate) const fn is_changing(&self) -> bool {
+        matches!(
+            self,
+            Self::NotReady {
+                phase: Phase::Upgrading | Phase::Scaling,
+                ..
+            }
+        )
+    }
+
+    /// The phase of an object that waits for this cluster. Neither a stop nor a planned change is a fault.
+    pub(crate) fn waiting_phase(&self, recorded: Option<Phase>) -> Phase {
         match self {
             Self::Stopped { .. } => Phase::Pending,
+            _ if self.is_changing() && recorded.is_some_and(Phase::has_served) => Phase::Upgrading,
             _ => Phase::waiting(recorded),
         }
     }

@@ -11,6 +11,9 @@ pub(crate) const START_DEADLINE: TimeDelta = TimeDelta::minutes(5);
 /// How long a pod may outlive the grace period that it was given to stop.
 const STOPPED_WITHIN: TimeDelta = TimeDelta::minutes(1);
 
+/// The waiting reason of a container that runs, while another one keeps its pod from being ready.
+pub(super) const HELD_UP: &str = "ContainersNotReady";
+
 /// The state of the broker's container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Container {
@@ -89,6 +92,32 @@ pub struct Pod {
 }
 
 impl Pod {
+    /// Records `why` another container keeps the pod from starting or from being ready. A fault of the
+    /// pod's own container comes first.
+    pub fn hold_up(&mut self, why: String) {
+        if let Some(failure) = &mut self.failed {
+            if failure.is_empty() {
+                *failure = why;
+            }
+            return;
+        }
+        let reason = match &self.container {
+            Container::Running => HELD_UP,
+            Container::Waiting { reason, .. } if is_normal_start(reason) => "ContainerCreating",
+            _ => return,
+        };
+        self.container = Container::Waiting {
+            reason: reason.to_owned(),
+            message: why,
+        };
+    }
+
+    /// Whether its own container runs, while another one keeps it from being ready.
+    pub(crate) const fn is_held_up(&self) -> bool {
+        // `==` on strings is not const, and the released `has_started` is.
+        matches!(&self.container, Container::Waiting { reason, .. } if reason.as_str().eq_ignore_ascii_case(HELD_UP))
+    }
+
     /// Whether the pod is ready and not terminating. A failed pod is not up, even if it still shows
     /// Ready.
     pub const fn is_up(&self) -> bool {
@@ -115,7 +144,7 @@ impl Pod {
     /// Whether the pod's container has ever started. `None`: the kubelet has not reported yet.
     pub const fn has_started(&self) -> Option<bool> {
         match self.container {
-            _ if self.restarts > 0 || self.last_exit.is_some() => Some(true),
+            _ if self.restarts > 0 || self.last_exit.is_some() || self.is_held_up() => Some(true),
             Container::Running | Container::Terminated => Some(true),
             Container::Unreported if self.unschedulable.is_none() => None,
             Container::Unreported | Container::Waiting { .. } => Some(false),
@@ -129,7 +158,11 @@ impl Pod {
         let is_killed = self.last_exit.as_ref().is_some_and(|exit| {
             exit.reason == "OOMKilled" || (exit.code == SIGKILL && self.is_backing_off())
         });
-        is_killed && !self.ready && !self.terminating && self.container != Container::Running
+        is_killed
+            && !self.ready
+            && !self.terminating
+            && self.container != Container::Running
+            && !self.is_held_up()
     }
 
     /// Whether the pod is starting, with no error so far.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::pod::{Container, Pod, Unschedulable};
+use super::pod::{Container, HELD_UP, Pod, Unschedulable};
 use super::volume::Claim;
 use crate::guard::count;
 use crate::reason::Reason;
@@ -93,6 +93,12 @@ fn waiting_failure(pod: &Pod, reason: &str, message: &str) -> Option<(Reason, St
             return Some((
                 Reason::PodCannotStart,
                 format!("its pod cannot start: {message}"),
+            ));
+        }
+        HELD_UP => {
+            return Some((
+                Reason::PodCannotStart,
+                format!("its pod is not ready: {message}"),
             ));
         }
         "CrashLoopBackOff" => return Some((Reason::CrashLoop, last_exit(pod))),

@@ -5,6 +5,7 @@ use super::observation::Observation;
 use super::step::Step;
 use crate::decision::Decision;
 use crate::facts::ArchiveJob;
+use crate::later::Additions;
 use crate::phase::Kind;
 use crate::warning::Warning;
 
@@ -17,6 +18,15 @@ pub struct Findings {
     pub job: ArchiveJob,
 }
 
+impl Findings {
+    /// Decides the steps that a [`Decision`] cannot hold.
+    pub fn additions(&self, observed: &Observation) -> Additions {
+        self.job
+            .jobs
+            .additions(observed.unnoted.is_none() && observed.done().is_some())
+    }
+}
+
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
 
 impl Input<'_> {
@@ -27,7 +37,15 @@ impl Input<'_> {
             observed,
             findings,
         } = *self;
+        let mut observed = observed.clone();
+        observed.failed.take_if(|it| {
+            findings
+                .job
+                .excuses(it, &observed.cluster, observed.recorded)
+        });
+        let observed = &observed;
         let decision = subject.name_cluster(decide(observed, subject.now));
+        let decision = findings.job.jobs.report(decision, false);
         let lacks = findings.incomplete.as_deref();
         let decision = Warning::RESTORE_INCOMPLETE.report_prominently(decision, lacks);
         let records = |step: &mut Step| matches!(step, Step::Note(_));

@@ -204,6 +204,11 @@ fn changing(observed: &Observation) -> Phase {
 }
 
 fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
-    let phase = observed.cluster.waiting_phase(observed.recorded);
+    // A planned change of the cluster does not hide the user's own problem.
+    let phase = if observed.cluster.is_changing() && cause.reason != Reason::ClusterNotReady {
+        Phase::waiting(observed.recorded)
+    } else {
+        observed.cluster.waiting_phase(observed.recorded)
+    };
     Decision::waiting(Kind::User, observed.recorded, phase, cause).look_again_in(RETRY)
 }

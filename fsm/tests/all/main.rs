@@ -22,6 +22,7 @@ mod golden;
 mod guards;
 mod input;
 mod liveness;
+mod overdue;
 mod placement;
 mod planners;
 mod properties;

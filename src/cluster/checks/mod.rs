@@ -114,6 +114,12 @@ async fn lacks_reference(observer: &Observer, pods: &BrokerPods<'_>, revision: &
         .chain(&tls.client_ca_secret_name)
         .collect();
     !observer.reader.plan_only
-        && pod_check::lacks_reference(&observer.reader, key.namespace, &revision.spec.env, secrets)
-            .await
+        && pod_check::lacks_reference(
+            &observer.reader,
+            key.namespace,
+            &revision.spec.env,
+            revision.spec.pod_template.as_ref(),
+            secrets,
+        )
+        .await
 }

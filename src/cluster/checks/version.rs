@@ -21,7 +21,7 @@ use crate::k8s::pod;
 use crate::k8s::pod_spec::Template;
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::pod_check::{Change, job_of, progress};
+use crate::shared::pod_check::{Change, is_added, job_of, progress};
 
 /// What the Job's broker requests, in millicores and in MiB.
 const REQUESTS: [i128; 2] = [250, 256];
@@ -87,6 +87,8 @@ fn render_job(broker: &Template, input: &render::Input<'_>) -> Value {
         after: broker,
     };
     let mut pod = change.pod(&owner, &labels, REQUESTS);
+    // They never run, and this pod must become ready.
+    pod.spec.containers.retain(|it| !is_added(it));
     render::run_without_clients(&mut pod, input);
     job_of(&pod, &owner, &names::image_check(input.name), &labels)
 }

@@ -48,6 +48,15 @@ impl Claim<'_> {
         self.patch(patch, done).await
     }
 
+    pub(super) async fn label(&self, mut metadata: Value) -> StepResult {
+        metadata["uid"] = json!(self.uid);
+        let done = format!(
+            "labels and annotations of volume claim {} updated",
+            self.name
+        );
+        self.patch(json!({ "metadata": metadata }), done).await
+    }
+
     pub(super) async fn expand(&self, view: &ClusterView, bytes: u64) -> StepResult {
         let (name, now) = (self.name, view.observation.seen_at);
         ensure_size_not_requested(self.executor, self.cluster.namespace, view, name, bytes).await?;

@@ -8,6 +8,8 @@ mod resize;
 pub(super) mod restore;
 mod workload;
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::{Move, Object};
@@ -19,6 +21,7 @@ use self::canary::{create_canary, record_canary};
 use self::claim::Claim;
 use self::races::ensure_claims_not_deleted;
 use self::workload::Workload;
+use super::optional::Optional;
 use super::view::ClusterView;
 use super::{losses, moves, rejections};
 use crate::annotations::{self, Annotations};
@@ -60,7 +63,20 @@ pub(crate) async fn cluster_step(
         Ok(()) => run_step(executor, cluster, view, brokers, step).await,
         Err(error) => Err(error),
     };
-    remember_outcome(executor, step, outcome)
+    let optional = Optional {
+        memory: &executor.memory,
+        cluster,
+        desired: &view.desired,
+    };
+    match (step, outcome) {
+        (Step::Apply(object) | Step::DeleteObject { object, .. }, Err(error))
+            if error.is_refusal() && optional.contains(*object, view.live.contains_key(object)) =>
+        {
+            optional.record_refusal(*object, &error.to_string());
+            Err(error.into_remembered_rejection())
+        }
+        (_, outcome) => remember_outcome(executor, step, outcome),
+    }
 }
 
 async fn run_step(
@@ -162,6 +178,7 @@ async fn run_step(
 pub(crate) async fn added_step(
     executor: &Executor,
     cluster: &mut RivvenCluster,
+    claim_patches: &BTreeMap<String, Value>,
     step: &later::Step,
 ) -> StepResult {
     executor.ensure_leader()?;
@@ -186,10 +203,22 @@ pub(crate) async fn added_step(
             executor.write_metadata(cluster, metadata).await?;
             Ok(format!("annotation {} updated", annotations::RECORDS_LOST))
         }
-        _ => Err(StepError::Internal(format!(
-            "{} is not a step of a cluster",
-            step.name()
-        ))),
+        later::Step::LabelClaim { claim: name, uid } => {
+            let claim = Claim {
+                executor,
+                cluster: ObjectKey::of(cluster),
+                name,
+                uid,
+            };
+            claim
+                .label(claim_patches.get(name).cloned().unwrap_or_default())
+                .await
+        }
+        _ => {
+            executor
+                .end_job(ObjectKey::of(cluster).namespace, step)
+                .await
+        }
     }
 }
 
@@ -233,6 +262,14 @@ async fn apply_object(
     if object == Object::AuthSecret {
         // Secrets are not watched, so the next reconcile would read it.
         cache_auth_secret(&executor.read_cache, &executor.memory, cluster, stored);
+    } else if let (Object::StatefulSet, Some(desired)) = (object, desired) {
+        Workload {
+            executor,
+            cluster,
+            view,
+        }
+        .record_rewrite(desired, live, &stored)
+        .await?;
     }
     Ok(message)
 }

@@ -6,10 +6,12 @@ use kube::core::Status;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
+use crate::annotations;
 use crate::cluster::rejections;
 use crate::cluster::resolve::resize;
 use crate::cluster::view::ClusterView;
-use crate::k8s::write::error::StepResult;
+use crate::k8s::compare;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 
@@ -21,6 +23,24 @@ pub(super) async fn resize_pod(
     let [desired, live] = [&view.desired, &view.live]
         .map(|objects| objects.get(&Object::StatefulSet).unwrap_or(&Value::Null));
     let sizes = resize::sizes(resize::as_admitted(desired, live));
+    let live = executor.api::<Pod>(namespace).get_opt(pod).await?;
+    // With a stale cache, the request would be repeated, and could undo that of an autoscaler.
+    let Some(live) = live.filter(|it| !resize::was_requested(it, &sizes)) else {
+        return Err(StepError::conflict(format!(
+            "pod {pod} is already resized, or is gone"
+        )));
+    };
+    let record = |value: &str| {
+        let metadata =
+            json!({ "uid": uid, "annotations": annotations::RESIZED.patch(Some(value)) });
+        executor.merge::<Pod>(namespace, pod, json!({ "metadata": metadata }))
+    };
+    if compare::contains(&sizes, &resize::resources(&live)) {
+        record(&compare::hash(&sizes)).await?;
+        return Ok(format!("recorded that pod {pod} has its CPU and memory"));
+    }
+    // Before the request, whose reply may be lost: a revert of the spec must then undo it.
+    record("pending").await?;
     let container = json!({ "name": names::CONTAINER, "resources": sizes });
     let patch = Patch::Strategic(
         json!({ "metadata": { "uid": uid }, "spec": { "containers": [container] } }),
@@ -38,7 +58,10 @@ pub(super) async fn resize_pod(
             ))
         }
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(format!("resize of pod {pod} requested")),
+        Ok(_) => {
+            record(&compare::hash(&sizes)).await?;
+            Ok(format!("resize of pod {pod} requested"))
+        }
     }
 }
 

@@ -3,15 +3,19 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::PropagationPolicy::{Foreground, Orphan};
+use kube::api::{Patch, PatchParams};
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
-use crate::annotations;
+use crate::annotations::{self, Annotations};
 use crate::cluster::view::ClusterView;
+use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::write::error::StepResult;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
+use crate::k8s::{merge, written};
 use crate::names;
+use crate::shared::accepted_spec::ACCEPTED;
 use rivven_fsm::change::Halt;
 
 pub(super) struct Workload<'a> {
@@ -85,12 +89,68 @@ impl Workload<'_> {
 
     pub(super) async fn restart_pod(&self, ordinal: u32, uid: &str) -> StepResult {
         let pod = names::pod(self.cluster.name, ordinal);
+        let spec = self.live_metadata()["annotations"].load(ACCEPTED);
+        // Such a budget refuses every eviction. So no drain can take a second broker meanwhile.
+        if spec.is_some_and(|it| it.pod_disruption_budget.blocks_drains())
+            && self.view.live.contains_key(&Object::PodDisruptionBudget)
+        {
+            self.executor
+                .delete::<Pod>(self.cluster.namespace, &pod, uid, None)
+                .await?;
+            return Ok(format!(
+                "pod {pod} deleted; it restarts at the desired revision"
+            ));
+        }
         self.executor
             .evict(self.cluster.namespace, &pod, uid)
             .await?;
         Ok(format!(
             "pod {pod} evicted; it restarts at the desired revision"
         ))
+    }
+
+    /// Records what an admission policy has made of the pod template in the write from `before` to `stored`.
+    pub(super) async fn record_rewrite(
+        &self,
+        desired: &Value,
+        before: Option<&Value>,
+        stored: &Value,
+    ) -> Result<(), StepError> {
+        let seen = &self.view.observation;
+        let revision = seen
+            .stateful_set
+            .as_ref()
+            .and_then(|it| it.update_revision.as_ref());
+        let brokers = seen
+            .brokers
+            .iter()
+            .filter(|it| !self.view.operations.resizes.contains_key(&it.ordinal));
+        let current = brokers
+            .flat_map(|it| &it.pod)
+            .filter(|it| Some(&it.revision) == revision);
+        let unchanged = before.filter(|it| {
+            merge::is_template_written(desired, it) && merge::has_template(desired, it)
+        });
+        let Some(admitted) =
+            Admitted::after_write(desired, unchanged, stored, current.map(|it| it.uid.clone()))
+        else {
+            return Ok(());
+        };
+        let annotations = Admitted::ANNOTATION.patch(Some(&admitted));
+        let patch = Patch::Merge(
+            json!({ "metadata": { "uid": stored["metadata"]["uid"], "annotations": annotations } }),
+        );
+        let api = self.executor.api::<StatefulSet>(self.cluster.namespace);
+        let stored = api
+            .patch(
+                &names::stateful_set(self.cluster.name),
+                &PatchParams::default(),
+                &patch,
+            )
+            .await?;
+        // A reconcile that saw the new revision without this record would restart the brokers.
+        written::record(&self.executor.memory, desired, &json!(stored));
+        Ok(())
     }
 
     fn live_metadata(&self) -> &Value {

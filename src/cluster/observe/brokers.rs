@@ -10,6 +10,7 @@ use rivven_fsm::cluster as fsm;
 use super::cluster::LiveCluster;
 use super::external::external_access;
 use crate::broker::{BrokerAddress, Freshness, Inquiry, Member, Token};
+use crate::k8s::admitted::Admitted;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_label;
@@ -45,6 +46,20 @@ struct Query<'a> {
 pub(crate) async fn query_brokers(observer: &Observer, live: &LiveCluster<'_>) -> BrokerReports {
     let (cluster, running) = (live.key, live.running());
     let mut brokers = list_brokers(&observer.caches, cluster, running.spec.replicas);
+    if let Some(admitted) = live.own_set().and_then(Admitted::of)
+        && let Some(current) = live
+            .stateful_set
+            .as_ref()
+            .and_then(|it| it.update_revision.as_ref())
+    {
+        for pod in brokers
+            .iter_mut()
+            .flat_map(|it| &mut it.pod)
+            .filter(|it| admitted.pods.contains(&it.uid))
+        {
+            pod.revision.clone_from(current);
+        }
+    }
     let serves = live.deletion().is_none() && live.history.accepted.is_some();
     // Secrets are not watched, so the kubelet is the first to notice that this one is deleted.
     let name = names::auth_secret(cluster.name);

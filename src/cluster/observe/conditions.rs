@@ -54,7 +54,7 @@ pub(crate) fn not_allowed_in_force(
     cluster: &RivvenCluster,
 ) -> Vec<String> {
     let spec = accepted_spec(caches, ObjectKey::of(cluster));
-    spec.map(|spec| settings.allowed.refused_of_cluster(&spec))
+    spec.map(|spec| settings.refused_of_cluster(ObjectKey::of(cluster).namespace, &spec))
         .unwrap_or_default()
 }
 

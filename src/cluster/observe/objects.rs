@@ -16,9 +16,10 @@ use super::references::References;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Token};
+use crate::cluster::optional;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{compare_object, has_label, uid_of};
+use crate::k8s::ownership::{compare_object, has_label, ownership, uid_of};
 use crate::k8s::read::Reader;
 use crate::memory::Memory;
 use crate::names;
@@ -156,7 +157,9 @@ async fn compare_others(
             Object::StatefulSet => Ok(owner.live_set.clone()),
             Object::Certificate => observer.reader.certificate(owner.key, rendered).await,
             // A collision of an optional object would be noticed only after the brokers have started.
-            _ if owner.is_first_attempt && !object.is_external_access() => {
+            _ if owner.is_first_attempt && !object.is_external_access()
+                || optional::is_refused(&observer.memory, owner.key.uid, *object) =>
+            {
                 Ok(cached_object(&observer.caches, owner.key, *object))
             }
             _ => live_object(&observer.caches, &observer.reader, owner.key, *object).await,
@@ -196,7 +199,14 @@ fn find_surplus(
             && settings.allowed.has(Object::ExternalService(ordinal))
             && runs(ordinal)
     };
-    for (object, live) in surplus_external_objects(caches, owner.key, desired, stays) {
+    let budget = Some(Object::PodDisruptionBudget)
+        .filter(|it| !desired.contains_key(it))
+        .and_then(|it| Some((it, cached_object(caches, owner.key, it)?)))
+        .filter(|(_, live)| ownership(live, owner.key.uid) == Presence::Current);
+    for (object, live) in budget
+        .into_iter()
+        .chain(surplus_external_objects(caches, owner.key, desired, stays))
+    {
         let uid = uid_of(&live);
         compared.presences.push((object, Presence::Surplus { uid }));
         compared.live.insert(object, live);

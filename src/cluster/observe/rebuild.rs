@@ -9,18 +9,19 @@ use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
-use crate::api::{RivvenBackup, RivvenClusterSpec};
-use crate::k8s::caches::Caches;
+use crate::api::{PodTemplate, RivvenBackup, RivvenClusterSpec};
 use crate::k8s::redact::sanitize;
+use crate::observer::Known;
 use crate::shared::last_backup::{LastBackup, follower_pods};
 
 /// Returns the state of the rebuild, and the backup to write if it can be used.
 pub(crate) fn observe(
-    caches: &Caches,
+    known: Known<'_>,
     live: &LiveCluster<'_>,
     spec: &RivvenClusterSpec,
     now: DateTime<Utc>,
 ) -> (Rebuild, Option<RestoreFrom>) {
+    let caches = known.caches;
     let mut rebuild = Rebuild::default();
     (rebuild.stage, rebuild.creates_placeholders) = (live.rebuild, live.creates_placeholders());
     let Some(settings) = &spec.storage.rebuild else {
@@ -35,7 +36,7 @@ pub(crate) fn observe(
     rebuild.requested = live.cluster.annotations().has(annotations::REBUILD);
     rebuild.backup_running =
         !follower_pods(caches, live.key.namespace, &settings.backup_ref.name).is_empty();
-    let source = source(caches, live, &settings.backup_ref.name, now);
+    let source = source(known, live, &settings.backup_ref.name, now);
     rebuild.backup_problem = source.as_ref().err().cloned();
     let found = caches
         .backups
@@ -74,12 +75,12 @@ fn shortfalls(backup: &RivvenBackup, now: DateTime<Utc>) -> Vec<String> {
 }
 
 fn source(
-    caches: &Caches,
+    known: Known<'_>,
     live: &LiveCluster<'_>,
     name: &str,
     now: DateTime<Utc>,
 ) -> Result<RestoreFrom, String> {
-    let found = caches.backups.get(live.key.namespace, name);
+    let found = known.caches.backups.get(live.key.namespace, name);
     let backup = found
         .as_ref()
         .and_then(|found| found.0.as_ref().ok())
@@ -102,7 +103,18 @@ fn source(
             annotations::REBUILD
         ));
     }
+    let template = backup.spec.pod_template.as_ref();
+    let mut refused = known.settings.refused_of_template(
+        template,
+        live.key.namespace,
+        backup.spec.service_account_name.as_deref(),
+    );
+    refused.extend(template.into_iter().flat_map(PodTemplate::problems));
+    if !refused.is_empty() {
+        return Err(format!("RivvenBackup {name}: {}", refused.join("; ")));
+    }
     Ok(RestoreFrom {
+        pod_template: template.cloned(),
         source: backup.spec.destination.clone(),
         point: None,
         until: until.cloned(),

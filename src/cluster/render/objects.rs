@@ -140,7 +140,7 @@ fn certificate(input: &Input<'_>) -> Option<Value> {
         .chain(under(&client))
         .chain([client.clone()])
         .collect();
-    Some(json!({
+    let certificate = json!({
         "apiVersion": "cert-manager.io/v1",
         "kind": "Certificate",
         "metadata": metadata(input, &names::certificate(input.name)),
@@ -151,7 +151,11 @@ fn certificate(input: &Input<'_>) -> Option<Value> {
             "usages": ["digital signature", "key encipherment", "server auth", "client auth"],
             "privateKey": { "rotationPolicy": "Always" },
         },
-    }))
+    });
+    Some(metadata::with_secret_template(
+        certificate,
+        &input.spec.inherited_metadata,
+    ))
 }
 
 fn port(name: &str, port: u16) -> Value {
@@ -283,7 +287,7 @@ fn disruption_budget(input: &Input<'_>) -> Value {
         "kind": "PodDisruptionBudget",
         "metadata": metadata(input, &names::disruption_budget(input.name)),
         "spec": {
-            "maxUnavailable": 1,
+            "maxUnavailable": input.spec.pod_disruption_budget.max_unavailable,
             "unhealthyPodEvictionPolicy": "AlwaysAllow",
             "selector": { "matchLabels": names::selector(input.name) },
         },

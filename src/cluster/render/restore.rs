@@ -11,7 +11,7 @@ use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
 use crate::api::quantity::bytes;
 use crate::k8s::metadata;
-use crate::k8s::pod_spec::push;
+use crate::k8s::pod_spec::{adopt_runtime, push};
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
@@ -69,13 +69,11 @@ pub(crate) fn job_at(
     claim: &str,
     image: &str,
 ) -> Value {
-    let mut inherited = input.spec.inherited_metadata.clone();
-    inherited
-        .labels
-        .extend(from.inherited_metadata.labels.clone());
-    inherited
-        .annotations
-        .extend(from.inherited_metadata.annotations.clone());
+    let inherited = input
+        .spec
+        .inherited_metadata
+        .clone()
+        .with(&from.inherited_metadata);
     let owner = metadata::Owner {
         inherited: &inherited,
         ..input.owner()
@@ -104,15 +102,16 @@ pub(crate) fn job_at(
         image,
         archive: &from.source,
         service_account: from.service_account_name.as_deref(),
-        security_context: broker.security_context.unwrap_or_default(),
+        security_context: broker.security_context.clone().unwrap_or_default(),
         // The node must also fit the broker.
         resources: input.spec.resources.as_ref(),
+        template: from.pod_template.as_ref(),
         command: "restore",
         options,
     };
     let mut pod = run.pod(metadata::of_job_pods(&inherited, &labels));
+    adopt_runtime(&mut pod.spec, &broker);
     pod.spec.affinity = broker.affinity;
-    pod.spec.image_pull_secrets = broker.image_pull_secrets;
     pod.spec.node_selector = broker.node_selector;
     pod.spec.priority_class_name = broker.priority_class_name;
     pod.spec.tolerations = broker.tolerations;

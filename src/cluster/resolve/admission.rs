@@ -75,7 +75,9 @@ pub(crate) fn candidate(
     }
     fsm::Candidate {
         accepted: running,
-        not_allowed: known.settings.allowed.refused_of_cluster(&requested.spec),
+        not_allowed: known
+            .settings
+            .refused_of_cluster(live.key.namespace, &requested.spec),
         halted: proposal.halted.map(str::to_owned),
         clusters,
         partitions: if live.is_formed() {

@@ -122,6 +122,8 @@ pub(crate) fn render(
         budget["spec"]["maxUnavailable"] = json!(0);
         // A pod without its trimmer is not ready either.
         budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+    } else if !revision.spec.pod_disruption_budget.enabled {
+        objects.remove(&Object::PodDisruptionBudget);
     }
     if let Some(map) = objects.get_mut(&Object::ConfigMap)
         && let Some(carry_over) = carry_over
@@ -183,6 +185,7 @@ fn record_history(
         live.own_set(),
         objects.get(&Object::StatefulSet)?,
         brokers,
+        || json!(pods.template(live.running())),
     );
     // A completed resize proves a spec, as a completed rollout does.
     let resized = recorded

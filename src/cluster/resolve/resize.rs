@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use rivven_fsm::cluster::{Broker, PodResize};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::annotations::{self, Annotation, Json};
+use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::quantity::nanos;
 use crate::cluster::rejections;
+use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::{compare, merge, pod};
 use crate::names;
@@ -30,14 +32,22 @@ pub(crate) struct Resizable {
 impl Resizable {
     pub(crate) const ANNOTATION: Annotation<Json<Self>> = annotations::RESIZABLE.holding();
 
-    /// Returns the annotation to write with the `desired` StatefulSet.
+    /// Returns the annotation to write with the `desired` StatefulSet. `accepted` renders the template
+    /// of the spec before it.
     pub(crate) fn next(
         recorded: Option<&Self>,
         live: Option<&Value>,
         desired: &Value,
         brokers: &[Broker],
+        accepted: impl FnOnce() -> Value,
     ) -> Option<Self> {
-        let Some(live) = live else {
+        // Drift of the template is about to be repaired, and the record then applies again.
+        let has_drifted = |it| {
+            recorded.is_some()
+                && merge::is_template_written(desired, it)
+                && !merge::has_template(desired, it)
+        };
+        let Some(live) = live.filter(|it| !has_drifted(*it)) else {
             return recorded.cloned();
         };
         let (template, wanted) = (
@@ -60,10 +70,19 @@ impl Resizable {
                 .flat_map(|broker| &broker.pod)
                 .any(|pod| pod.revision == *revision)
         });
-        (!revisions.is_empty() && compare::contains(&wanted, &template)).then_some(Self {
-            template: hash,
-            revisions,
-        })
+        // If a policy has rewritten the live template, the one that it was written from counts.
+        let is_rewritten = || {
+            let before = accepted();
+            Admitted::of(live).is_some()
+                && without_sizes(&before) == wanted
+                && live["metadata"]["annotations"].load(annotations::TEMPLATE)
+                    == Some(&compare::hash(&before))
+        };
+        (!revisions.is_empty() && (compare::contains(&wanted, &template) || is_rewritten()))
+            .then_some(Self {
+                template: hash,
+                revisions,
+            })
     }
 
     /// Returns the brokers, with the `current` revision on the pods that need no restart for the
@@ -88,14 +107,19 @@ impl Resizable {
             let Some(live) = broker_pod(known.caches, key, broker.ordinal) else {
                 continue;
             };
-            // An admission policy may have given it other sizes, and would do so for its successor.
-            let was_resized = live.metadata.generation > Some(1);
+            // Unless we have resized it, other sizes are the work of a policy or an autoscaler.
+            let was_resized = live.annotations().has(annotations::RESIZED);
             if seen.revision == current && !was_resized {
                 continue;
             }
             let may_resize =
                 seen.is_up() && !rejections::is_resize_rejected(known.memory, &seen.uid, &wanted);
             seen.revision = match progress(&live, &wanted) {
+                // Only the record is missing, after a restart of the operator or from an earlier release.
+                Progress::Done if may_resize && !was_requested(&live, &wanted) => {
+                    resizes.insert(broker.ordinal, PodResize::Needed);
+                    current.to_owned()
+                }
                 Progress::Done => current.to_owned(),
                 Progress::Resizing(resize) if may_resize => {
                     resizes.insert(broker.ordinal, resize);
@@ -116,18 +140,29 @@ enum Progress {
     NeedsRestart,
 }
 
-fn progress(live: &Pod, wanted: &Value) -> Progress {
+/// Returns true if the API server has accepted our request for these sizes.
+pub(crate) fn was_requested(live: &Pod, sizes: &Value) -> bool {
+    live.annotations().load(annotations::RESIZED) == Some(&compare::hash(sizes))
+}
+
+/// Returns the resources in the spec of a broker's container.
+pub(crate) fn resources(live: &Pod) -> Value {
     let mut containers = live.spec.iter().flat_map(|spec| &spec.containers);
-    let requested = json!(
-        containers
-            .find(|container| container.name == names::CONTAINER)
-            .map(|container| &container.resources)
-    );
+    let broker = containers.find(|container| container.name == names::CONTAINER);
+    json!(broker.map(|container| &container.resources))
+}
+
+fn progress(live: &Pod, wanted: &Value) -> Progress {
+    let requested = resources(live);
     let actual =
         pod::container_status(live, names::CONTAINER).and_then(|status| status.resources.as_ref());
     let actual = actual.map_or_else(|| requested.clone(), |actual| json!(actual));
     let limit = |of: &Value| of["limits"]["memory"].as_str().and_then(nanos);
     if !compare::contains(wanted, &requested) {
+        // A policy has rewritten our request, or an autoscaler has made its own since.
+        if was_requested(live, wanted) {
+            return Progress::Done;
+        }
         // Below its current use, the kernel would kill the broker outside of any maintenance window.
         let shrinks = limit(wanted).is_some() && limit(wanted) < limit(&actual);
         return if shrinks {

@@ -191,7 +191,7 @@ fn initial_view(
             login_unsupported(caches, key.namespace, spec),
         ]
         .concat(),
-        not_allowed: settings.allowed.refused_of_connect(spec),
+        not_allowed: settings.refused_of_connect(key.namespace, spec),
     };
     let observation = fsm::Observation {
         recorded: connect.phase(),

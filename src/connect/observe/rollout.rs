@@ -87,8 +87,7 @@ pub(super) async fn choose(
         .filter(|proven| {
             observer
                 .settings
-                .allowed
-                .refused_of_connect(proven)
+                .refused_of_connect(ObjectKey::of(connect).namespace, proven)
                 .is_empty()
         });
     let (Some(proven), Some(recorded)) = (proven, &chosen.record.proven) else {
@@ -187,6 +186,7 @@ async fn answer<'a>(
                     &observer.reader,
                     key.namespace,
                     &revision.spec.env,
+                    revision.spec.pod_template.as_ref(),
                     Vec::new(),
                 );
                 answers.lacks_reference = Some(lacks.await);

@@ -23,7 +23,8 @@ use crate::connect::render::source_hash;
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::lean::Lean;
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::why_no_pod_of_job;
+use crate::k8s::explain::{explain_start, why_no_pod_of_job};
+use crate::k8s::jobs::{has_stopped, is_held_success};
 use crate::k8s::key::{Namespaced, ObjectKey};
 use crate::k8s::ownership::{has_label, is_controlled};
 use crate::k8s::pod;
@@ -87,25 +88,14 @@ impl Existing {
             let Some(index) = index(pod.as_ref()) else {
                 continue;
             };
-            // A terminated pod runs nothing, but remains until it is deleted.
-            match pod
-                .status
-                .as_ref()
-                .and_then(|status| status.phase.as_deref())
-            {
-                Some("Failed") => {}
-                // The status of the Job lags behind that of its pod.
-                Some("Succeeded") => {
-                    if let Some(job) = existing
-                        .deployments
-                        .get_mut(&index)
-                        .filter(|_| fsm::is_job(index))
-                        && is_controlled(pod.meta(), &job.facts.uid)
-                    {
-                        job.succeeded = true;
-                    }
+            let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
+            // The status of the Job lags behind that of its pod.
+            if fsm::is_job(index) && (phase == Some("Succeeded") || is_held_success(&pod)) {
+                if let Some(job) = existing.deployments.get_mut(&index) {
+                    job.succeeded |= is_controlled(pod.meta(), &job.facts.uid);
                 }
-                _ => existing.pods.entry(index).or_default().push(pod),
+            } else if !has_stopped(&pod) {
+                existing.pods.entry(index).or_default().push(pod);
             }
         }
         existing
@@ -240,6 +230,9 @@ pub(super) async fn observe_workers(
                 .collect(),
             answer: fsm::Answer::NotAsked,
         };
+        for (live, seen) in pods.iter().zip(&mut worker.pods) {
+            explain_start(&observer.reader, &observer.memory, live, &mut seen.pod).await;
+        }
         if health.enabled
             && let Some(up) = worker.current().filter(|_| worker.is_up())
             && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
@@ -367,8 +360,8 @@ fn job(found: &Job) -> Deployed {
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
-    let succeeded =
-        conditions.any(|condition| condition.type_ == "Complete" && condition.status == "True");
+    let succeeded = found.annotations().load(annotations::COMPLETED)
+        || conditions.any(|condition| condition.type_ == "Complete" && condition.status == "True");
     Deployed {
         succeeded,
         ..deployed(found, found.spec.as_ref().map(|spec| &spec.template), true)

@@ -84,7 +84,7 @@ impl Login {
                 limits: Some(amounts(has_cpu_limit(worker).then_some("500m"), "64Mi")),
                 claims: None,
             }),
-            ..container::restricted("forwarder", image)
+            ..container::restricted(names::FORWARDER_CONTAINER, image)
         }
     }
 }

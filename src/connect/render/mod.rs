@@ -400,7 +400,7 @@ fn deployment(input: &Input<'_>, index: u32, pod: &Template) -> Value {
 fn certificate(input: &Input<'_>) -> Option<Value> {
     let (tls, name) = (&input.spec.tls, names::connect(input.name));
     let issuer = tls.issuer_ref.as_ref().filter(|_| tls.enabled)?;
-    Some(json!({
+    let certificate = json!({
         "apiVersion": "cert-manager.io/v1",
         "kind": "Certificate",
         "metadata": metadata(input, &name),
@@ -412,5 +412,9 @@ fn certificate(input: &Input<'_>) -> Option<Value> {
             "usages": ["digital signature", "key encipherment", "client auth"],
             "privateKey": { "rotationPolicy": "Always" },
         },
-    }))
+    });
+    Some(metadata::with_secret_template(
+        certificate,
+        &input.spec.inherited_metadata,
+    ))
 }

@@ -21,7 +21,8 @@ const WORKER: &str = "/rivven-worker";
 /// has the configuration and its variables.
 pub(crate) fn start_over_command(namespace: &str, pod: &str, source: &str) -> String {
     format!(
-        "kubectl exec -n {namespace} {pod} -- {WORKER} -c {CONFIG_DIR}/connect.yaml start-over {source}"
+        "kubectl exec -n {namespace} {pod} -c {} -- {WORKER} -c {CONFIG_DIR}/connect.yaml start-over {source}",
+        names::CONTAINER
     )
 }
 
@@ -74,6 +75,7 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Template {
         pod.main.command = Some(vec![WORKER.into()]);
         pod.annotate(annotations::BUNDLED_WORKER, &true);
     }
+    pod.extend(spec.pod_template.as_ref());
     pod.annotate(annotations::TEMPLATE, &pod.hash());
     pod
 }

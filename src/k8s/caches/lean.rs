@@ -5,7 +5,7 @@
 //! drift in them, and Kubernetes deletes objects whose owner does not exist.
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobStatus};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, PersistentVolumeClaim, Pod, PodSpec, Service,
 };
@@ -61,17 +61,44 @@ impl_lean_for_owned!(
     Service,
     ConfigMap,
     Deployment,
-    Job,
     CronJob,
     PodDisruptionBudget,
     NetworkPolicy,
     Ingress
 );
 
+impl Lean for Job {
+    fn lean(&mut self) {
+        if is_managed(&self.metadata) {
+            self.metadata.managed_fields = None;
+            return;
+        }
+        // Of a scheduled run, the operator must know whether it has ended.
+        let conditions = self.status.take().and_then(|it| it.conditions);
+        let end = conditions
+            .into_iter()
+            .flatten()
+            .find(|it| matches!(it.type_.as_str(), "Complete" | "Failed") && it.status == "True");
+        *self = Self {
+            metadata: outline(&self.metadata),
+            spec: None,
+            status: end.map(|end| JobStatus {
+                conditions: Some(vec![JobCondition {
+                    message: None,
+                    reason: None,
+                    ..end
+                }]),
+                ..JobStatus::default()
+            }),
+        };
+    }
+}
+
 impl Lean for Pod {
     fn lean(&mut self) {
         self.metadata = with_annotations(&self.metadata);
         let node = self.spec.as_mut().and_then(|spec| spec.node_name.take());
+        let deadline = self.spec.as_ref().and_then(|it| it.active_deadline_seconds);
         // Only a resize reads the containers.
         let mut containers = self
             .spec
@@ -100,7 +127,9 @@ impl Lean for Pod {
             }
         });
         if node.is_some() {
-            self.spec.get_or_insert_default().node_name = node;
+            let spec = self.spec.get_or_insert_default();
+            spec.node_name = node;
+            spec.active_deadline_seconds = deadline;
         }
     }
 }

@@ -85,7 +85,7 @@ impl StepError {
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Kubernetes(error) => {
-                matches!(error.as_ref(), kube::Error::Api(s) if matches!(s.code, 403 | 422))
+                matches!(error.as_ref(), kube::Error::Api(s) if matches!(s.code, 400 | 403 | 422))
             }
             Self::Broker(error) => error.is_refusal(),
             _ => false,

@@ -5,5 +5,6 @@ pub(crate) mod error;
 mod event_correlator;
 pub(crate) mod events;
 pub(crate) mod executor;
+mod jobs;
 pub(crate) mod patch;
 pub(crate) mod status;

@@ -119,6 +119,8 @@ pub struct World<B: Served = Fleet> {
     pub may_write: MayWrite,
     /// What the installation allows in specs.
     pub allowed: Allowed,
+    /// If specs may have a `podTemplate`: the accounts whose token it may mount.
+    pub pod_templates: Option<Vec<String>>,
     /// The operator's own image.
     pub image: &'static str,
     /// The operator may read nodes and volumes.
@@ -149,6 +151,7 @@ impl<B: Served> World<B> {
             kubelet: None,
             may_write: Arc::new(|| Rights::Everything),
             allowed: Allowed::default(),
+            pod_templates: None,
             image: "operator:test",
             node_recovery: false,
             watchdog: None,
@@ -218,6 +221,7 @@ impl<B: Served> World<B> {
             kubelet: self.kubelet.clone(),
             may_write: Arc::clone(&self.may_write),
             allowed: self.allowed.clone(),
+            pod_templates: self.pod_templates.clone(),
             image: self.image,
             node_recovery: self.node_recovery,
         };
@@ -334,6 +338,7 @@ struct Operator {
     kubelet: Option<Kubelet>,
     may_write: MayWrite,
     allowed: Allowed,
+    pod_templates: Option<Vec<String>>,
     image: &'static str,
     node_recovery: bool,
 }
@@ -355,6 +360,10 @@ impl Operator {
                 .with_kubelets(kubelets)
                 .with_node_recovery(self.node_recovery)
                 .with_allowed(self.allowed.clone())
+                .with_pod_templates(
+                    self.pod_templates.is_some(),
+                    self.pod_templates.clone().unwrap_or_default(),
+                )
                 .with_backup_image(Some(self.image));
             Context::new(observer, executor, self.metrics.clone(), self.resync)
                 .with_clock(move || sim.now())

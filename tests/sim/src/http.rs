@@ -441,9 +441,13 @@ fn write(store: &mut Store, call: &Call, body: &[u8]) -> Result<(u16, Value), Re
         // the status itself.
         (Verb::Patch, "resize") => {
             let resources = parse()?["spec"]["containers"][0]["resources"].take();
+            let policy = store.policy.clone();
             store.edit(key, |pod| {
                 let before = pod["spec"].clone();
                 patch::merge(&mut pod["spec"]["containers"][0]["resources"], &resources);
+                if let Some(policy) = policy {
+                    policy(pod);
+                }
                 if pod["spec"] != before {
                     let generation = pod["metadata"]["generation"].as_u64().unwrap_or_default();
                     pod["metadata"]["generation"] = json!(generation + 1);

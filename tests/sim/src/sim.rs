@@ -263,6 +263,18 @@ impl Sim {
         self.change(|s| s.store.policy = Some(Arc::new(policy)));
     }
 
+    /// Installs a validating admission policy for all later writes. It returns why it refuses an object.
+    pub fn refuse(&self, rule: impl Fn(&Value) -> Option<String> + Send + Sync + 'static) {
+        let rule = Arc::new(rule);
+        let of_pods = Arc::clone(&rule);
+        self.behave(move |pod| {
+            of_pods(pod)
+                .filter(|_| pod["status"].is_null())
+                .map(Behaviour::Forbidden)
+        });
+        self.change(|s| s.store.rule = Some(rule));
+    }
+
     /// While `lost` is true, refuses every request in a namespace, as if its RBAC grants had been
     /// deleted. Open watches continue.
     pub fn lose(&self, namespace: &str, lost: bool) {

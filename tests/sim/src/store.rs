@@ -94,8 +94,11 @@ pub(crate) struct Store {
     pub(crate) serial: u32,
     /// The mutating admission policy, applied to created and updated objects.
     pub(crate) policy: Option<Policy>,
+    /// The validating admission policy. It returns why it refuses an object.
+    pub(crate) rule: Option<Rule>,
 }
 
+pub(crate) type Rule = Arc<dyn Fn(&Value) -> Option<String> + Send + Sync>;
 pub(crate) type Policy = Arc<dyn Fn(&mut Value) + Send + Sync>;
 
 impl Store {
@@ -111,7 +114,19 @@ impl Store {
             incarnations: BTreeMap::new(),
             serial: 0,
             policy: None,
+            rule: None,
         }
+    }
+
+    fn admit(&self, kind: &Kind, object: &Value) -> Result<(), Refusal> {
+        let why = self.rule.as_ref().and_then(|rule| rule(object));
+        why.map_or(Ok(()), |why| {
+            Err(Refusal::forbidden(
+                kind,
+                text(object, "/metadata/name"),
+                &why,
+            ))
+        })
     }
 
     pub(crate) fn next(&mut self) -> u32 {
@@ -243,6 +258,7 @@ impl Store {
         if let Some(policy) = &self.policy {
             policy(&mut o);
         }
+        self.admit(kind, &o)?;
         defaults::fill(self, kind, &mut o, None);
         validate::any(kind, &o)?;
         validate::create(self, kind, &o)?;
@@ -386,6 +402,9 @@ impl Store {
         remove(&mut new["metadata"], "managedFields");
         if let Some(policy) = self.policy.as_ref().filter(|_| part == Part::Main) {
             policy(&mut new);
+        }
+        if part == Part::Main {
+            self.admit(kind, &new)?;
         }
         defaults::fill(self, kind, &mut new, Some(&old));
         if new == *old {

@@ -959,7 +959,7 @@ spec:
                     allowed with other URLs
                   rule: self.url.startsWith('file:') == has(self.claimName)
               inheritedMetadata:
-                description: "Labels and annotations of the Jobs and their pods. A sidecar keeps a Job from completing: disable Istio's with `sidecar.istio.io/inject: \"false\"`."
+                description: Labels and annotations of the Jobs and their pods.
                 properties:
                   annotations:
                     additionalProperties:
@@ -986,6 +986,11 @@ spec:
                 maxProperties: 32
                 nullable: true
                 type: object
+              podTemplate:
+                description: "Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs `allowed.podTemplate` in the operator's chart."
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               priorityClassName:
                 description: "Priority class of the pods. Default: that of the cluster; an empty name is none."
                 maxLength: 253

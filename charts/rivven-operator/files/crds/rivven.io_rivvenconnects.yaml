@@ -1099,6 +1099,11 @@ spec:
                 description: "Additional labels of the workers' pods. A sidecar keeps the Job of a finite source from completing: disable Istio's with `sidecar.istio.io/inject: \"false\"`."
                 maxProperties: 64
                 type: object
+              podTemplate:
+                description: "Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs `allowed.podTemplate` in the operator's chart."
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               priorityClassName:
                 description: Priority class of the workers' pods.
                 maxLength: 253

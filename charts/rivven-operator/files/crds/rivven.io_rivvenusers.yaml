@@ -77,6 +77,29 @@ spec:
                 maxItems: 100
                 nullable: true
                 type: array
+              inheritedMetadata:
+                description: >-
+                  Labels and annotations of the user's Secret. In the cluster's namespace it also
+                  has the cluster's.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations, in addition to the operator's own.
+                    maxProperties: 32
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Labels, in addition to the operator's own.
+                    maxProperties: 32
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: "inheritedMetadata.labels must not contain the operator's selector labels: rivven.io/..., and app.kubernetes.io/name, instance, component and managed-by"
+                  rule: "!has(self.labels) || self.labels.all(key, !key.startsWith('rivven.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))"
+                - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
+                  rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               passwordSecretRef:
                 description: "A password of your own. A change of it starts a rotation. Default: a generated password."
                 nullable: true

@@ -30,6 +30,17 @@ const COPIED: [&str; 13] = [
 pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Value {
     let mut spec = pick(in_force, &COPIED);
     spec["replicas"] = json!(1);
+    // A policy may demand these. The sidecars stay behind, because they would act for the live cluster.
+    if let Some(pod) = in_force["podTemplate"].get("spec") {
+        let settings = [
+            "runtimeClassName",
+            "hostUsers",
+            "dnsConfig",
+            "hostAliases",
+            "imagePullSecrets",
+        ];
+        spec["podTemplate"]["spec"] = pick(pod, &settings);
+    }
     spec["metrics"] = json!({ "enabled": false });
     spec["networkPolicy"] = pick(&in_force["networkPolicy"], &["istioAmbient"]);
     spec["networkPolicy"]["clientsFrom"] = json!([]);
@@ -44,7 +55,7 @@ pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Va
     if let Some(metadata) = backup["spec"].get("inheritedMetadata") {
         spec["inheritedMetadata"] = metadata.clone();
     }
-    spec["restoreFrom"] = pick(&backup["spec"], &["serviceAccountName"]);
+    spec["restoreFrom"] = pick(&backup["spec"], &["serviceAccountName", "podTemplate"]);
     spec["restoreFrom"]["source"] = backup["spec"]["destination"].clone();
     json!({
         "apiVersion": "rivven.io/v1alpha1",
@@ -95,7 +106,7 @@ pub fn job(cluster: &str, uid: &str, mut pod: Value) -> Value {
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": { "name": job_name(cluster), "ownerReferences": [owner] },
+        "metadata": { "name": job_name(cluster), "labels": pod["metadata"]["labels"], "ownerReferences": [owner] },
         "spec": { "backoffLimit": 0, "template": pod },
     })
 }

@@ -469,7 +469,14 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
         let refused = attention(object, &Why::default());
         // An object whose change was partly refused is still Ready with its previous settings.
         let worst = if phase.as_deref() == Some("Ready") && is_seen(object) {
-            refused.into_iter().next()
+            refused.into_iter().reduce(|mut first, next| {
+                first.message = format!(
+                    "{}; also {}",
+                    first.message.trim_end_matches('.'),
+                    next.reason
+                );
+                first
+            })
         } else {
             Some(why)
         };

@@ -1,5 +1,6 @@
 //! Renders the overview for a terminal.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use anstyle::{AnsiColor, Style};
@@ -382,6 +383,37 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
         ] {
             screen.push_str(&dependents(&of.not_well, &cluster.namespace, width));
         }
+    }
+    screen + &warnings(clusters, width)
+}
+
+/// Lists the clusters that have each warning, also those without a row.
+fn warnings(clusters: &[Cluster], width: usize) -> String {
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    for cluster in clusters {
+        // A warning can also be the reason of a cluster that is Ready.
+        let own = Some(&cluster.why)
+            .filter(|it| cluster.severity == Severity::Well && it.reason != "AsWanted");
+        for why in cluster.attention.iter().chain(own) {
+            if cluster.urgent.iter().all(|it| it.reason != why.reason) {
+                by_reason
+                    .entry(&why.reason)
+                    .or_default()
+                    .push(format!("{}/{}", cluster.namespace, cluster.name));
+            }
+        }
+    }
+    if by_reason.is_empty() {
+        return String::new();
+    }
+    let mut screen = format!("\n{STRONG}Warnings{STRONG:#}\n");
+    for (reason, names) in by_reason {
+        let why = Why {
+            reason: reason.to_owned(),
+            message: format!("{reason}: {}", names.join(", ")),
+            remedy: None,
+        };
+        screen.push_str(&explained("  ", &why, width));
     }
     screen
 }

@@ -37,8 +37,14 @@ fn exec_prefix() -> Option<String> {
         .split_whitespace()
         .find_map(|domain| domain.split_once(".svc."))
         .map(|(namespace, _)| format!("-n {namespace} "));
+    // A mesh may put its container first. Only in the operator's pods is the name of ours known.
+    let container = if pod.starts_with("rivven-connect-") {
+        " -c rivven"
+    } else {
+        ""
+    };
     Some(format!(
-        "kubectl exec {}{pod} -- ",
+        "kubectl exec {}{pod}{container} -- ",
         namespace.unwrap_or_default()
     ))
 }

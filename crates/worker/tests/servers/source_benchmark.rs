@@ -480,7 +480,7 @@ mod long {
         );
         // A batch waits for up to a second.
         holds &= most[2] <= most[0] + u64::from(rate) && peak_mib < MAX_PACKING_MIB;
-        assert!(holds || !is_full, "a target of worker-speed.md is missed");
+        assert!(holds || !is_full, "a target of performance.md is missed");
     }
 
     #[tokio::test]

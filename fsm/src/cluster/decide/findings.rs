@@ -7,10 +7,14 @@ use crate::access::report_cluster;
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
-use crate::later::Additions;
+use crate::facts::Jobs;
+use crate::later::{self, Additions};
 use crate::reason::{Cause, Reason};
 use crate::retention::{Enforcement, report_holds, report_kept};
 use crate::warning::{Warning, mention};
+
+/// The time that a machine may need to reboot.
+const REBOOT: Duration = Duration::from_mins(15);
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
@@ -54,6 +58,14 @@ pub struct Findings {
     pub proxy: Option<ProxyReport>,
     /// `None`: the broker has no pod, or is not known to keep its segments open.
     pub open_files: Option<OpenFiles>,
+    /// The Job that restores the volume.
+    pub jobs: Jobs,
+    /// Why Kubernetes refuses the disruption budget.
+    pub refused_budget: Option<String>,
+    /// The names of the claims that lack the inherited metadata.
+    pub unlabelled_claims: Vec<String>,
+    /// The delay after which the volume of a dead node is rebuilt.
+    pub node_loss_delay: Option<Duration>,
 }
 
 /// Reports the parts of an accepted spec that are not in force, or that may be a mistake.
@@ -125,6 +137,36 @@ impl Findings {
     /// Decides the conditions and steps that a [`Decision`] cannot hold.
     pub fn additions(&self, observed: &Observation) -> Additions {
         let mut additions = Additions::default();
+        if observed.finalizer && !observed.paused && observed.deletion.is_none() {
+            // The StatefulSet is created only after the restore is recorded.
+            additions = self
+                .jobs
+                .additions(observed.restore.is_none() && observed.stateful_set.is_some());
+            let claims = observed
+                .claims()
+                .filter(|it| it.ours && !it.deleting && self.unlabelled_claims.contains(&it.name));
+            additions
+                .steps
+                .extend(claims.map(|it| later::Step::LabelClaim {
+                    claim: it.name.clone(),
+                    uid: it.uid.clone(),
+                }));
+        }
+        if let Some(refusal) = &self.refused_budget {
+            additions.warn(
+                later::ConditionType::BudgetAdmitted,
+                later::Reason::BudgetRefused,
+                refusal,
+            );
+        }
+        if self.node_loss_delay.is_some_and(|it| it < REBOOT) {
+            let risk = "some platforms add the out-of-service taint during a reboot, so onNodeLoss can give up an intact volume with its unsaved records";
+            additions.warn(
+                later::ConditionType::RebootTolerated,
+                later::Reason::RebuildDelayShort,
+                risk,
+            );
+        }
         if let Some(files) = &self.open_files {
             files.add_to(&mut additions);
         }
@@ -144,6 +186,12 @@ impl Findings {
         let rebuild = &operations.rebuild;
         if observed.deletion.is_none() {
             decision = report_spec(decision, observed, operations);
+        }
+        if observed.restore.is_some() {
+            decision = self.jobs.report(decision, false);
+        }
+        if let Some(refusal) = &self.refused_budget {
+            mention(&mut decision, refusal);
         }
         if let Some(retention) = &self.retention {
             decision = report_kept(retention.tell(decision), self.kept_records, key);

@@ -9,7 +9,6 @@ use crate::cluster::plan::restore;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
 use crate::guard::is_on;
-use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
 pub fn plan(observed: &Observation) -> Plan {
@@ -223,16 +222,12 @@ pub fn leave_brokers_alone(observed: &Observation, steps: &[Step]) -> bool {
 /// Whether the StatefulSet is being replaced. Its brokers keep running without it, or were stopped so
 /// that their volumes can grow.
 pub fn is_stateful_set_replaced(observed: &Observation) -> bool {
-    let has_served = matches!(
-        observed.recorded,
-        Some(Phase::Ready | Phase::Scaling | Phase::Degraded)
-    );
     let is_gone = observed
         .stateful_set
         .as_ref()
         .is_none_or(|set| set.deleting);
     let stays = |broker: &Broker| broker.pod.as_ref().is_some_and(|pod| !pod.terminating);
-    has_served
+    observed.has_served()
         && is_gone
         && (observed.is_stopped_to_grow() || observed.desired_brokers().any(stays))
 }

@@ -70,11 +70,17 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
             format!("{GONE}; it cannot be rebuilt: {why}"),
             Some(retry::PREREQUISITE),
         ),
-        (Stage::Lost { .. }, None | Some(Mode::OnRequest)) if !rebuild.requested => Plan::wait(
-            Reason::VolumeLost,
-            format!("{GONE}; it is rebuilt on request"),
-            None,
-        ),
+        (Stage::Lost { .. }, None | Some(Mode::OnRequest)) if !rebuild.requested => {
+            let advice = rebuild.on_node_loss.map(|_| "; if your storage deletes a claim with its node, onNodeLoss also needs storage.rebuild.mode: Automatic");
+            Plan::wait(
+                Reason::VolumeLost,
+                format!(
+                    "{GONE}; it is rebuilt on request{}",
+                    advice.unwrap_or_default()
+                ),
+                None,
+            )
+        }
         (Stage::Lost { since }, Some(Mode::Automatic(delay)))
             if !rebuild.requested && observed.seen_at < since.min(observed.seen_at) + delay =>
         {

@@ -39,7 +39,7 @@ properties! {
     HaltContainsDamage: "A revision that has failed reaches no further broker, and a halt restarts none of several.",
     QuietUpgrade: "An upgrade of the operator restarts no healthy broker.",
     CheckedFirst: "No running pod is stopped for one that a check refuses.",
-    RollbackKeepsAccess: "A rollback admits no client, and drops no login, that either spec keeps out.",
+    RollbackKeepsAccess: "A rollback widens no network. It keeps new logins, unless they are what failed or the earlier pod cannot check them.",
     RollbackCanStart: "The only broker never returns to a pod that cannot start.",
     RequestedRuns: "An idle object runs the requested spec, or its status says why not.",
     AbortedStayHidden: "Only the spec takes the proxy away from a volume with aborted records.",

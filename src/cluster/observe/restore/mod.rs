@@ -17,12 +17,10 @@ use super::objects::ObjectState;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
 use crate::cluster::render;
-use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::why_no_pod_of_job;
+use crate::k8s::explain::{explain_attempt, why_no_pod_of_job};
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
 use crate::k8s::ownership::uid_of;
-use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::rebuild::recorded as recorded_rebuild;
@@ -106,7 +104,7 @@ pub(crate) async fn observe_restore_job(
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let (restore, result) = match (&presence, &live) {
         (Some(Presence::Current), Some(live)) => {
-            restore_progress(&observer.caches, key.namespace, live)
+            restore_progress(observer, key.namespace, live).await
         }
         _ => (restore, None),
     };
@@ -149,23 +147,29 @@ pub(crate) async fn observe_restore_job(
     ))
 }
 
-fn restore_progress(
-    caches: &Caches,
+async fn restore_progress(
+    observer: &Observer,
     namespace: &str,
     job: &Value,
 ) -> (fsm::Restore, Option<JobResult>) {
     let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
     let (mut done, mut failed, mut running) = (None, None, None);
-    for attempt in pods_of_jobs(caches, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => {
                 done = Some(JobResult::parse(end.message.as_deref().unwrap_or_default()));
             }
-            Attempt::Failed(_) => failed = Some(Box::new(pod::facts(&attempt))),
-            Attempt::Running => running = Some(Box::new(pod::facts(&attempt))),
+            Attempt::Failed(_) => failed = Some(attempt),
+            Attempt::Running => running = Some(attempt),
             Attempt::Disrupted => {}
         }
     }
+    let failed = explain_attempt(&observer.reader, &observer.memory, failed.as_deref())
+        .await
+        .map(Box::new);
+    let running = explain_attempt(&observer.reader, &observer.memory, running.as_deref())
+        .await
+        .map(Box::new);
     // Somebody may have deleted its pod.
     let result = done.or_else(|| is_complete(job).then(JobResult::default));
     let done = result.as_ref().map(JobResult::restored);

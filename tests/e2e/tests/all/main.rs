@@ -11,6 +11,7 @@ mod external;
 mod life;
 mod lifecycle;
 mod long;
+mod mesh;
 mod model;
 mod one_broker;
 mod operator;

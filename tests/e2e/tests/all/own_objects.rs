@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use http::{HeaderName, HeaderValue};
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client, Resource, ResourceExt};
 use rivven_e2e::{Place, operator, variable, wait};
 use rivven_operator::api::RivvenCluster;
 use serde::Serialize;
@@ -189,6 +189,25 @@ async fn a_forged_owner_reference_grants_no_token_and_no_node_access() -> Result
     ] {
         let refused = answer("spec", field, value).await?;
         ensure!(refused.contains("only pods without"), "{field}: {refused}");
+    }
+    // Of the Jobs that it has not created, it may delete only the scheduled runs of a backup.
+    for (name, is_allowed) in [("rivven-backup-b", true), ("reports", false)] {
+        let spec = json!({ "suspend": true, "template": { "spec": { "restartPolicy": "Never", "containers": [{ "name": "c", "image": "localhost/none" }] } } });
+        let schedule =
+            json!({ "schedule": "0 0 * * *", "suspend": true, "jobTemplate": { "spec": spec } });
+        let owner = create(
+            &place.api::<CronJob>(),
+            json!({ "metadata": { "name": name }, "spec": schedule }),
+        )
+        .await?;
+        let metadata = json!({ "name": name, "labels": { "rivven.io/backup": "b" }, "ownerReferences": [owner.controller_owner_ref(&())] });
+        create(
+            &place.api::<Job>(),
+            json!({ "metadata": metadata, "spec": spec }),
+        )
+        .await?;
+        let refused = refusal(jobs.delete(name, &DeleteParams::default().dry_run()).await)?;
+        ensure!(refused.is_empty() == is_allowed, "{name}: {refused}");
     }
     let token =
         made(json!({ "metadata": metadata, "type": "kubernetes.io/service-account-token" }))?;

@@ -9,7 +9,7 @@ use super::Nodes;
 use super::deployment::{new_pod, pods};
 use super::events::{self, forbidden};
 use super::kubelet::{Behaviour, behaviour};
-use crate::json::{condition, deleting, int, text};
+use crate::json::{condition, deleting, int, list, text};
 use crate::store::{Key, Store};
 
 pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
@@ -25,7 +25,12 @@ pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
             continue;
         }
         let existing = pods(store, &key, text(&job, "/metadata/uid"));
-        if existing
+        if job["spec"]["suspend"] == true {
+            let kind = store.kind("", "pods").unwrap().clone();
+            for (pod, _) in existing.iter().filter(|(_, pod)| !deleting(pod)) {
+                let _ = store.delete(&kind, pod, &json!({}));
+            }
+        } else if existing
             .iter()
             .any(|(_, pod)| text(pod, "/status/phase") == "Succeeded")
         {
@@ -38,7 +43,18 @@ pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
             .all(|(_, pod)| text(pod, "/status/phase") == "Failed")
         {
             let retries = int(&job, "/spec/backoffLimit", 6);
-            if i64::try_from(existing.len()).unwrap() > retries {
+            let rules = list(&job, "/spec/podFailurePolicy/rules")
+                .iter()
+                .filter(|it| it["action"] == "FailJob");
+            let is_final = rules
+                .flat_map(|it| list(it, "/onExitCodes/values"))
+                .any(|code| {
+                    existing.iter().any(|(_, pod)| {
+                        pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"]
+                            == *code
+                    })
+                });
+            if i64::try_from(existing.len()).unwrap() > retries || is_final {
                 let failed = json!([{ "type": "Failed", "status": "True", "reason": "BackoffLimitExceeded", "lastTransitionTime": store.timestamp() }]);
                 store.edit(&key, |o| o["status"] = json!({ "conditions": failed }));
                 continue;

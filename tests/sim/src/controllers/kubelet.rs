@@ -44,6 +44,17 @@ pub enum Behaviour {
     Waits(&'static str, &'static str),
 }
 
+impl Behaviour {
+    /// A container with this image keeps running when the others exit, like the proxy of a mesh.
+    pub const ENDLESS_IMAGE: &str = "localhost/endless:1";
+    /// A container or init container with this image never starts, whatever the others do.
+    pub const MISSING_IMAGE: &str = "localhost/missing-sidecar:1";
+}
+
+fn never_exits(status: &Value) -> bool {
+    [Behaviour::ENDLESS_IMAGE, Behaviour::MISSING_IMAGE].contains(&text(status, "/image"))
+}
+
 pub(crate) fn behaviour(nodes: &Nodes, pod: &Value) -> Behaviour {
     nodes
         .rules
@@ -175,6 +186,21 @@ pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
         if matches!(text(&pod, "/status/phase"), "Succeeded" | "Failed") {
             continue;
         }
+        if pod["spec"]["activeDeadlineSeconds"] == 1 {
+            store.edit(&key, |p| {
+                p["status"]["phase"] = "Failed".into();
+                p["status"]["reason"] = "DeadlineExceeded".into();
+            });
+            continue;
+        }
+        if pod["spec"]["restartPolicy"] != "Always"
+            && pod["status"]["containerStatuses"][0]["state"]["terminated"].is_object()
+            && list(&pod, "/status/containerStatuses")
+                .iter()
+                .any(never_exits)
+        {
+            continue;
+        }
         let missing = missing(store, &key.namespace, &pod);
         let serial = store.serial;
         let mut starts = 0;
@@ -289,18 +315,39 @@ fn hold_container(pod: &mut Value, behaviour: &Behaviour, now: &str) -> bool {
         };
         pod["status"]["initContainerStatuses"] = init.iter().map(completed).collect();
     }
-    let Behaviour::Waits(name, reason) = behaviour else {
-        return false;
+    let missing = list(pod, "/spec/initContainers")
+        .iter()
+        .find(|c| c["image"] == Behaviour::MISSING_IMAGE);
+    let (name, reason) = match (behaviour, missing) {
+        (_, Some(init)) => (text(init, "/name").to_owned(), "ImagePullBackOff"),
+        (Behaviour::Waits(name, reason), _) => ((*name).to_owned(), *reason),
+        _ => return false,
     };
     for kind in ["initContainerStatuses", "containerStatuses"] {
         let found = crate::json::each_mut(&mut pod["status"], kind).find(|s| s["name"] == *name);
         if let Some(status) = found {
             status["state"] = json!({ "waiting": { "reason": reason } });
+            status["ready"] = false.into();
             ready(pod, false, now);
             return true;
         }
     }
     false
+}
+
+/// The code, the reason and the last output with which the containers of a pod exit now.
+fn exit<'a>(pod: &Value, behaviour: &'a Behaviour) -> Option<(i32, &'static str, &'a str)> {
+    let has_run = pod["status"]["containerStatuses"][0]["ready"] == true;
+    match behaviour {
+        Behaviour::CrashLoop(log) => Some((1, "Error", log)),
+        Behaviour::OomKilled => Some((137, "OOMKilled", "")),
+        Behaviour::Ends if has_run => Some((0, "Completed", "")),
+        Behaviour::EndsWith(code, words) if has_run => {
+            let reason = if *code == 0 { "Completed" } else { "Error" };
+            Some((*code, reason, words))
+        }
+        _ => None,
+    }
 }
 
 /// Advances a pod by one stage. Returns how many containers were started.
@@ -340,20 +387,14 @@ fn advance(
         (Behaviour::ConfigError(why), _) => Some(("CreateContainerConfigError", why.clone())),
         _ => None,
     };
-    let crash = match behaviour {
-        Behaviour::CrashLoop(log) => Some((1, "Error", log.as_str())),
-        Behaviour::OomKilled => Some((137, "OOMKilled", "")),
-        Behaviour::Ends if condition(pod, "Ready") == "True" => Some((0, "Completed", "")),
-        Behaviour::EndsWith(code, words) if condition(pod, "Ready") == "True" => {
-            let reason = if *code == 0 { "Completed" } else { "Error" };
-            Some((*code, reason, words.as_str()))
-        }
-        _ => None,
-    };
+    let crash = exit(pod, behaviour);
     let policy = text(pod, "/spec/restartPolicy");
     let is_over = |code| policy == "Never" || (code == 0 && policy != "Always");
     if let Some((code, reason, log)) = crash.filter(|(code, ..)| is_over(*code)) {
         each_status(pod, |s| {
+            if never_exits(s) {
+                return;
+            }
             s["state"] =
                 json!({ "terminated": { "exitCode": code, "reason": reason, "finishedAt": now } });
             if !log.is_empty() {
@@ -362,14 +403,21 @@ fn advance(
         });
         ready(pod, false, &now);
         let phase = if code == 0 { "Succeeded" } else { "Failed" };
-        pod["status"]["phase"] = phase.into();
+        if !list(pod, "/status/containerStatuses")
+            .iter()
+            .any(never_exits)
+        {
+            pod["status"]["phase"] = phase.into();
+        }
         return 0;
     }
     let mut starts = 0;
-    let last = list(pod, "/spec/containers")
+    let unpulled = list(pod, "/spec/containers")
         .last()
+        .filter(|c| {
+            *behaviour == Behaviour::SidecarPullFails || c["image"] == Behaviour::MISSING_IMAGE
+        })
         .map(|c| c["name"].clone());
-    let unpulled = last.filter(|_| *behaviour == Behaviour::SidecarPullFails);
     each_status(pod, |s| {
         if unpulled.as_ref() == Some(&s["name"]) {
             s["state"] =

@@ -199,7 +199,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             hold!(
                 o.claim(0).is_some_and(|c| c.ours && c.name == *claim) && o.stateful_set.is_none(),
                 "{claim} is not the volume that is to be written"
-            )
+            );
         }
         Step::DeleteVolume { claim, .. } if o.deletion.is_none() => discard_holds(o, claim)?,
         Step::Scale { uid, replicas } => scale_holds(o, uid, *replicas)?,

@@ -1445,6 +1445,7 @@ spec:
                 type: object
               podDisruptionBudget:
                 description: The disruption budget of the brokers.
+                nullable: true
                 properties:
                   enabled:
                     default: true

@@ -121,8 +121,8 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
     /// The disruption budget of the brokers.
-    #[serde(default, skip_serializing_if = "DisruptionBudget::is_default")]
-    pub pod_disruption_budget: DisruptionBudget,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_disruption_budget: Option<DisruptionBudget>,
     /// Affinity of the brokers' pods. Without `podAntiAffinity`, brokers prefer different hosts and
     /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -34,7 +34,7 @@ pub struct SecurityContextSpec {
 }
 
 /// The disruption budget of the brokers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct DisruptionBudget {
@@ -55,11 +55,7 @@ impl Default for DisruptionBudget {
 }
 
 impl DisruptionBudget {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
-    pub(crate) const fn blocks_drains(&self) -> bool {
+    pub(crate) const fn blocks_drains(self) -> bool {
         self.enabled && self.max_unavailable == 0
     }
 }

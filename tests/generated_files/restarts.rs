@@ -14,6 +14,7 @@ const POD_TEMPLATE_FIELDS: &[&str] = &[
     "nodeSelector",
     "podAnnotations",
     "podLabels",
+    "podTemplate",
     "priorityClassName",
     "resources",
     "securityContext",

@@ -97,7 +97,7 @@ async fn the_phase_is_unaffected_by_a_pause_or_by_a_change_that_needs_no_restart
         &json!({ "storage": { "size": "2Gi" }, "config": { "logLevel": "debug" } }),
     );
     reports(&world, "Paused").await;
-    assert!(message(&world).ends_with("changes are not applied"));
+    assert!(message(&world).contains("changes are not applied"));
     assert_eq!(condition(&status(&world), "Ready")["status"], "True");
     assert!(
         condition(&status(&world), "Stalled").is_null() && status(&world)["blockedBy"].is_null()

@@ -71,6 +71,7 @@ fn delete_is_granted_only_where_garbage_collection_is_not_enough() {
     // disabled external access, a disabled ServiceMonitor, and a worker without connectors.
     let others = [
         "persistentvolumeclaims",
+        "poddisruptionbudgets",
         "pods",
         "servicemonitors",
         "services",

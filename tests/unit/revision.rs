@@ -63,6 +63,8 @@ fn fields() -> Vec<(&'static str, Value)> {
         ("image", json!("registry.example/rivven")),
         ("imagePullPolicy", json!("Always")),
         ("imagePullSecrets", json!([{ "name": "pull" }])),
+        ("podDisruptionBudget.enabled", json!(false)),
+        ("podTemplate", json!({ "spec": { "hostUsers": false } })),
         ("storage.size", json!("20Gi")),
         ("storage.reclaimPolicy", json!("Delete")),
         ("storage.autoExpand", json!({ "max": "20Gi" })),

@@ -91,7 +91,7 @@ impl Workload<'_> {
         let pod = names::pod(self.cluster.name, ordinal);
         let spec = self.live_metadata()["annotations"].load(ACCEPTED);
         // Such a budget refuses every eviction. So no drain can take a second broker meanwhile.
-        if spec.is_some_and(|it| it.pod_disruption_budget.blocks_drains())
+        if spec.is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains())
             && self.view.live.contains_key(&Object::PodDisruptionBudget)
         {
             self.executor

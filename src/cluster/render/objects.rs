@@ -28,7 +28,7 @@ pub fn cluster(input: &Input<'_>) -> BTreeMap<Object, Value> {
 
 /// Renders every object of a cluster at the given pod generation.
 pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object, Value> {
-    cluster_with(&pod::broker(generation, input), input)
+    cluster_with(&pod::with_additions(generation, input), input)
 }
 
 /// Renders every object of a cluster whose brokers have this pod.
@@ -287,7 +287,7 @@ fn disruption_budget(input: &Input<'_>) -> Value {
         "kind": "PodDisruptionBudget",
         "metadata": metadata(input, &names::disruption_budget(input.name)),
         "spec": {
-            "maxUnavailable": input.spec.pod_disruption_budget.max_unavailable,
+            "maxUnavailable": input.spec.pod_disruption_budget.unwrap_or_default().max_unavailable,
             "unhealthyPodEvictionPolicy": "AlwaysAllow",
             "selector": { "matchLabels": names::selector(input.name) },
         },

@@ -41,10 +41,16 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Renders the pod template. Any change is a new revision, so it holds only user-controlled values.
 pub fn template(generation: Generation, input: &Input<'_>) -> Value {
-    json!(broker(generation, input))
+    json!(with_additions(generation, input))
 }
 
-/// Builds the pod of [`template`].
+pub(super) fn with_additions(generation: Generation, input: &Input<'_>) -> Template {
+    let mut pod = broker(generation, input);
+    pod.extend(input.spec.pod_template.as_ref());
+    pod
+}
+
+/// Builds the pod without the owner's `podTemplate`, which must follow the optional containers.
 pub(crate) fn broker(generation: Generation, input: &Input<'_>) -> Template {
     let spec = input.spec;
     let mut pod = Template::new(

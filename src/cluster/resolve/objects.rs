@@ -122,7 +122,12 @@ pub(crate) fn render(
         budget["spec"]["maxUnavailable"] = json!(0);
         // A pod without its trimmer is not ready either.
         budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
-    } else if !revision.spec.pod_disruption_budget.enabled {
+    } else if !revision
+        .spec
+        .pod_disruption_budget
+        .unwrap_or_default()
+        .enabled
+    {
         objects.remove(&Object::PodDisruptionBudget);
     }
     if let Some(map) = objects.get_mut(&Object::ConfigMap)

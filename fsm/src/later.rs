@@ -145,11 +145,12 @@ impl Additions {
                 });
             }
         }
-        // A command stays at the end, where it is easy to copy.
+        // The remedy stays at the end, where it is easy to find and to copy.
+        let is_command = |it: &str| it.contains("kubectl ") && !it.contains('`');
         let last = decision
             .message
             .rsplit_once("; ")
-            .filter(|(_, it)| it.contains("kubectl ") && !it.contains('`'));
+            .filter(|(_, it)| decision.reason.needs_person() || is_command(it));
         let mut parts = vec![last.map_or(decision.message.as_str(), |it| it.0).to_owned()];
         parts.extend(refusal.map(str::to_owned));
         if !names.is_empty() {

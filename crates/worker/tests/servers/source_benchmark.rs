@@ -329,12 +329,15 @@ impl Site {
         let worker = self.worker(&source, &sinks);
         // The usual wait pauses for up to a tenth of the time so far, which would count as the worker's.
         let processed = async || worker.reports("in", |_| true).await["events_processed"].as_u64();
-        in_time(async {
-            while processed().await < Some(rows.into()) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        })
-        .await;
+        // Each tenth has its own time limit, because all rows take minutes on a slow disk.
+        for tenth in 1..=10 {
+            in_time(async {
+                while processed().await < Some(u64::from(rows) * tenth / 10) {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            })
+            .await;
+        }
         let seconds = started.elapsed().as_secs_f64();
         let request = wire::bounds(table, 0);
         let Response::OffsetBounds {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::decision::{ConditionType, Decision};
 use crate::guard::is_on;
-use crate::phase::Kind;
+use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::warning::{Warning, mention};
 
@@ -112,7 +112,16 @@ impl Confirmation {
         };
         decision.steps.clear();
         decision.requeue = Some(POLL.0 * 2);
-        decision.message = format!("{}, but {}", decision.message, cause.message);
+        // During a change the message describes the steps, which do not run.
+        let is_changing = matches!(
+            decision.phase,
+            Phase::Provisioning | Phase::Scaling | Phase::Upgrading
+        );
+        if is_changing && !decision.reason.needs_person() {
+            decision = decision.in_progress(cause.reason, &cause.message);
+        } else {
+            decision.message = format!("{}, but {}", decision.message, cause.message);
+        }
         decision.blocked_by.push(cause.into());
         decision
     }

@@ -329,6 +329,14 @@ impl<Step> Decision<Step> {
         decision
     }
 
+    /// Replaces the reason and the message of an object that is neither Ready nor Degraded.
+    pub(crate) fn in_progress(mut self, reason: Reason, message: &str) -> Self {
+        self.reason = reason;
+        message.clone_into(&mut self.message);
+        self.with_condition(ConditionType::Ready, false, reason, message)
+            .with_condition(ConditionType::Degraded, false, reason, message)
+    }
+
     #[must_use]
     pub fn with_steps(mut self, steps: impl IntoIterator<Item = Step>) -> Self {
         self.steps.extend(steps);

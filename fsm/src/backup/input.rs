@@ -22,7 +22,7 @@ impl Input<'_> {
         observed.failed.take_if(|it| {
             findings
                 .job
-                .excuses(it, &observed.cluster, observed.recorded)
+                .restart_explains(it, &observed.cluster, observed.recorded)
         });
         let observed = &observed;
         let mut decision = subject.name_cluster(decide(observed, subject.now));

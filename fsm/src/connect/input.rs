@@ -69,7 +69,7 @@ impl Input<'_> {
             findings,
         } = *self;
         let mut decision = subject.name_cluster(decide(observed, &findings.rollout, subject.now));
-        decision = reconnect::excuse(
+        decision = reconnect::apply_grace_period(
             decision,
             observed,
             findings.newest_broker.as_ref(),

@@ -4,7 +4,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 
 use super::observation::Observation;
 use super::step::Step;
-use crate::decision::{ConditionType, Decision};
+use crate::decision::Decision;
 use crate::facts::Pod;
 use crate::phase::Phase;
 use crate::reason::Reason;
@@ -15,8 +15,8 @@ const GRACE: TimeDelta = TimeDelta::minutes(4);
 /// A worker reports on its connectors a few seconds after its pod is ready.
 const FIRST_REPORT: TimeDelta = TimeDelta::seconds(30);
 
-/// A connect that is already Degraded stays so. It is after any outage that was not planned.
-pub(super) fn excuse(
+/// An unplanned outage has already made the connect Degraded, and so gets no grace period.
+pub(super) fn apply_grace_period(
     mut decision: Decision<Step>,
     observed: &Observation,
     broker: Option<&Pod>,
@@ -51,11 +51,6 @@ pub(super) fn excuse(
         }
         _ => return decision,
     };
-    let reason = Reason::WorkersStarting;
     decision.phase = phase;
-    decision.reason = reason;
-    decision.message.clone_from(&message);
-    decision
-        .with_condition(ConditionType::Ready, false, reason, &message)
-        .with_condition(ConditionType::Degraded, false, reason, message)
+    decision.in_progress(Reason::WorkersStarting, &message)
 }

@@ -28,7 +28,12 @@ pub struct ArchiveJob {
 impl ArchiveJob {
     /// Whether a restart of the broker explains a `failed` attempt, and another attempt follows. Such a
     /// failure is not reported, unless the object is Degraded already.
-    pub(crate) fn excuses(&self, failed: &Pod, cluster: &Cluster, recorded: Option<Phase>) -> bool {
+    pub(crate) fn restart_explains(
+        &self,
+        failed: &Pod,
+        cluster: &Cluster,
+        recorded: Option<Phase>,
+    ) -> bool {
         let has_restarted = self
             .newest_broker
             .as_ref()

@@ -78,7 +78,9 @@ mod long {
         world.pass(10).await;
         assert!(world.list("jobs.batch").is_empty() && world.list("deployments.apps").is_empty());
         for (resource, name) in [(BACKUPS, "b"), (RESTORES, "r"), (CONNECTS, "p")] {
-            assert_message(&world.status(resource, name), "has not confirmed the login");
+            let status = world.status(resource, name);
+            assert_eq!(status["reason"], "WaitingForProxy", "{status:#}");
+            assert_message(&status, "has not confirmed the login");
         }
         freeze(&world, false);
         world.pass(30).await;

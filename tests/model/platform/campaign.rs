@@ -176,9 +176,10 @@ async fn run(seed: u8, platform: Platform) {
         let status = world.status(resource, name);
         let works = status["reason"] == "AsWanted"
             && (resource != BACKUPS || created(&world, "run-2") == 1);
-        let waits = status["reason"] == "ClusterNotReady"
-            || status["reason"] == "WaitingForProxy"
-            || text(&status["message"]).contains("the broker's proxy has not confirmed");
+        let waits = matches!(
+            status["reason"].as_str(),
+            Some("ClusterNotReady" | "WaitingForProxy")
+        );
         assert!(
             works || names_cause(&status) || waits && names_cause(&cluster),
             "{resource}: {status:#}\n{}",

@@ -165,11 +165,11 @@ async fn execute(arguments: Arguments) -> Result<i32> {
     match &arguments.command {
         Some(Command::StartOver { source }) => {
             let (context, connector) = find_source(connectors, source)?;
-            let refusal = "only postgres-cdc and mysql-cdc start over: name such a source";
+            let refusal = "this command is only for postgres-cdc and mysql-cdc: name such a source";
             let database = connector.database().context(refusal)?;
             checkpoint::allow_start_over(&context, database.identity()).await?;
             println!(
-                "If {source} has stopped at missing changes, it starts over at its next retry."
+                "If {source} has stopped at missing changes, it continues without them at its next retry."
             );
         }
         Some(Command::Copy { source, table }) => {

@@ -307,7 +307,7 @@ fn reports(
             };
             // The worker's error has the command too, but redaction could garble it.
             let stopped = connector.changes_missing.map(|cause| {
-                format!("changes may be missing; its message in status.connectors has the command to start over. Cause: {cause}")
+                format!("changes may be missing; its message in status.connectors has the command to continue without them. Cause: {cause}")
             });
             let last_error = stopped.or(connector.last_error).as_deref().map(words);
             (

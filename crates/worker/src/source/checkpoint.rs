@@ -246,7 +246,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 }
                 if traces == Traces::Certain {
                     self.context.status.error(&anyhow!(
-                        "the slot was used before, but the broker has no checkpoint; unless the source was renamed, changes may be missing. It starts over"
+                        "the slot was used before, but the broker has no checkpoint; unless the source was renamed, changes may be missing. It continues from the database's current state"
                     ));
                 }
                 None
@@ -261,10 +261,13 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             if !(self.source.mode.may_start_over() || is_allowed || is_initial) {
                 let command = command::start_over(self.context);
                 self.context.status.set_changes_missing(Some(&reason));
-                bail!("changes may be missing; to start over, run `{command}`. Cause: {reason}");
+                bail!(
+                    "changes may be missing; to continue without them, run `{command}`. Cause: {reason}"
+                );
             }
-            let report =
-                anyhow!("changes may be missing, so the source starts over. Cause: {reason}");
+            let report = anyhow!(
+                "changes may be missing, so the source continues without them. Cause: {reason}"
+            );
             self.context.status.error(&report);
         }
         let saved = self.saved.as_ref().map(|(saved, _)| saved.generation);
@@ -358,7 +361,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             if Some(tail.generation) > self.saved.as_ref().map(|(newest, _)| newest.generation) {
                 self.tail.generation = tail.generation;
                 self.context.status.error(&anyhow!(
-                    "the source starts over, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
+                    "the source discards its position, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
                 ));
                 break Err(Gap::StartingOver);
             }

@@ -315,7 +315,9 @@ async fn changes_that_the_database_no_longer_has_need_a_new_copy() {
     let worker = Worker::source(&broker, &source(&database, "when_needed"));
     database.sql("UPDATE orders SET total = 1");
     let seen = converges(&broker, &seen, &rows(&database)).await;
-    worker.assert_error("in", "running", "starts over").await;
+    worker
+        .assert_error("in", "running", "continues without them")
+        .await;
     drop(worker);
 
     // The broker loses copies that consumers have seen, while the replication slot looks usable.

@@ -149,7 +149,7 @@ impl<'a> Progress<'a> {
         };
         if skips_log {
             if checked.is_some() && database.config.snapshot.mode == SnapshotMode::Never {
-                let cause = "the source has started over without a copy";
+                let cause = "the source may have skipped changes, and made no copy";
                 invalid.extend(topics.keys().map(|it| (it.clone(), cause)));
             }
             saved.state = database.state_at_end().await?;

@@ -140,9 +140,10 @@ impl Postgres {
         tables.begin(survey)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
             for name in known.keys() {
-                tables
-                    .roster
-                    .invalidate(name, "the source has started over without a copy");
+                tables.roster.invalidate(
+                    name,
+                    "the source may have skipped changes, and made no copy",
+                );
             }
         }
         tables.take_requests().await?;

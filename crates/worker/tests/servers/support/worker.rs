@@ -181,7 +181,8 @@ impl Worker {
         let error = |report: &Value| report["last_error"].as_str().unwrap_or("").to_owned();
         let report = self
             .reports(name, |report| {
-                report["status"] == "unhealthy" && error(report).contains("to start over, run")
+                report["status"] == "unhealthy"
+                    && error(report).contains("to continue without them, run")
             })
             .await;
         let error = error(&report);

@@ -179,6 +179,8 @@ pub(crate) struct RunProgress {
 /// The last report of a continuous backup. Each value has the time at which it was stored.
 pub(crate) struct FollowerProgress {
     pub behind: (Instant, Duration),
+    /// The wall-clock time at which `behind` was requested.
+    pub asked_at: DateTime<Utc>,
     /// The time since which the status says that records may be unsaved.
     pub behind_since: Option<DateTime<Utc>>,
     /// The value of `status.recoverableUntil`.

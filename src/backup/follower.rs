@@ -53,6 +53,7 @@ pub(super) async fn observe(
         let progress = state.follower.get_or_insert_with(|| {
             Box::new(FollowerProgress {
                 behind: (Instant::now(), Duration::ZERO),
+                asked_at: now,
                 behind_since: None,
                 published: None,
             })
@@ -61,6 +62,7 @@ pub(super) async fn observe(
             Ok(status) => {
                 // A new process counts from its start, so a crash loop must not count as progress.
                 if status.recoverable_until.is_some() {
+                    progress.asked_at = now;
                     progress.behind = (
                         Instant::now(),
                         Duration::from_secs(status.behind_seconds.into()),

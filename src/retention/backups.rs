@@ -63,10 +63,17 @@ fn progress(observer: &Observer, backup: &RivvenBackup, now: Millis) -> Continuo
             .as_ref()
             .filter(|it| it.published.is_some())?;
         let (reported_at, behind) = follower.behind;
-        let ago = reported_at.elapsed() + behind + ROUNDING;
-        now.checked_sub(ago.as_millis().try_into().ok()?)
+        // The earlier time of both clocks counts. Otherwise a clock that has jumped since the report, as
+        // after a suspended machine, would make unsaved records look saved.
+        let reported_at = before(now, reported_at.elapsed())?;
+        let reported_at = reported_at.min(follower.asked_at.timestamp_millis());
+        before(reported_at, behind + ROUNDING)
     });
     seen
+}
+
+fn before(time: Millis, span: Duration) -> Option<Millis> {
+    time.checked_sub(span.as_millis().try_into().ok()?)
 }
 
 fn room(cluster: &RivvenCluster) -> Room {

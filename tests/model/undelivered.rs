@@ -123,11 +123,11 @@ async fn with_failing_backup(world: World) -> World {
     world.fleet.publish("orders", 0, 10, None);
     pass(&world, 0).await;
     pass(&world, 5).await;
-    let failing =
-        json!({ "recoverableUntil": world.sim.now(), "behindSeconds": 100_000, "error": "503" });
+    let failing = json!({ "recoverableUntil": world.sim.now(), "error": "503" });
     world.fleet.report("follower", failing);
     world.fleet.publish("orders", 0, 15, None);
     pass(&world, 0).await;
+    // The wall clock jumps here, which must not advance the time until which records count as saved.
     pass(&world, 70).await;
     assert_eq!(records(&world), 15);
     assert_has(

@@ -769,7 +769,7 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         if let Some(connectors) = pod["metadata"]["annotations"]["rivven.io/connectors"].as_str() {
             worker(connectors, &fleet)
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
-            json!(fleet.reports.lock().unwrap().get("follower")).to_string()
+            follower(&fleet)
         } else if head.starts_with(b"GET /proxy/status ") {
             fleet.proxy.status(&fleet.sim).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
@@ -790,6 +790,18 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         body.len()
     );
     let _ = stream.write_all(answer.as_bytes()).await;
+}
+
+/// A continuous backup's report. Unless the test sets its delay, that grows as in a stalled backup.
+fn follower(fleet: &Inner) -> String {
+    let mut report = json!(fleet.reports.lock().unwrap().get("follower"));
+    if let Some(until) = report["recoverableUntil"].as_str()
+        && report["behindSeconds"].is_null()
+    {
+        let until: chrono::DateTime<chrono::Utc> = until.parse().unwrap();
+        report["behindSeconds"] = json!((fleet.sim.now() - until).num_seconds());
+    }
+    report.to_string()
 }
 
 /// The released worker's health report: each connector is always "starting", with its error count.

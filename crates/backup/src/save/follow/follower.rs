@@ -153,7 +153,7 @@ impl Follower {
             {
                 let lag = reach.began - complete.max(self.saved.until.unwrap_or(complete));
                 status.recoverable_until = self.saved.until;
-                status.caught_up = began;
+                status.caught_up = (began, reach.began);
                 status.lag = lag.to_std().unwrap_or_default();
                 report("held back", &mut status.held_back, reach.held_back.clone());
                 let left_out: Vec<_> = self.saved.unsaved_topics().collect();

@@ -16,8 +16,8 @@ use crate::state::loss;
 
 pub(crate) struct Status {
     pub(super) recoverable_until: Option<DateTime<Utc>>,
-    /// When the last successful round began,
-    pub(super) caught_up: Instant,
+    /// When the last successful round began, on both clocks,
+    pub(super) caught_up: (Instant, DateTime<Utc>),
     /// and how old the oldest record was by then that it has not saved.
     pub(super) lag: Duration,
     pub(super) held_back: Option<String>,
@@ -33,7 +33,7 @@ impl Status {
     pub fn new() -> Self {
         Self {
             recoverable_until: None,
-            caught_up: Instant::now(),
+            caught_up: (Instant::now(), Utc::now()),
             lag: Duration::ZERO,
             held_back: None,
             error: None,
@@ -46,10 +46,15 @@ impl Status {
 
     /// The delay is computed here, so that it also grows while the follower is stalled.
     pub fn json(&self) -> Value {
+        // The monotonic clock stops while a machine is suspended, and the wall clock can be set back. Too
+        // short a delay would let retention delete unsaved records.
+        let (instant, time) = self.caught_up;
+        let by_wall_clock = (Utc::now() - time).to_std().unwrap_or_default();
+        let elapsed = instant.elapsed().max(by_wall_clock);
         json!({
             "percent": 0,
             "recoverableUntil": self.recoverable_until.map(rfc3339),
-            "behindSeconds": (self.caught_up.elapsed() + self.lag).as_secs(),
+            "behindSeconds": (elapsed + self.lag).as_secs(),
             "heldBack": self.held_back,
             "error": self.error,
             "diverged": self.diverged,
@@ -100,5 +105,17 @@ pub(super) fn report(what: &str, field: &mut Option<String>, message: Option<Str
     if *field != message {
         eprintln!("{what}: {}", message.as_deref().unwrap_or("resolved"));
         *field = message;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_includes_the_time_for_which_the_machine_was_suspended() {
+        let mut status = Status::new();
+        status.caught_up.1 -= Duration::from_hours(1);
+        assert!(status.json()["behindSeconds"].as_u64().unwrap() >= 3600);
     }
 }

@@ -28,7 +28,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [proofs, model, broker, worker, statements, databases, cluster, serial, nodes, soak, machines, image]
+        suite: [proofs, model, broker, worker, statements, databases, cluster, serial, nodes, soak, machines, image, packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:

@@ -159,7 +159,7 @@ impl Cluster {
         )
     }
 
-    /// Loads the operator's image, built from the binary `operator` and the image's other programs.
+    /// Loads the operator's image, built from the binary `operator` and the other programs in its folder.
     pub(crate) fn load_operator(self, operator: &Path) -> Result<()> {
         self.load_operator_with(operator, &images::BESIDE_OPERATOR)
     }
@@ -167,7 +167,7 @@ impl Cluster {
     pub(crate) fn load_operator_with(self, operator: &Path, others: &[&str]) -> Result<()> {
         let mut files = vec![(operator.to_owned(), "/rivven-operator".to_owned())];
         for name in others {
-            files.push((checkout::path(name), format!("/{name}")));
+            files.push((operator.with_file_name(name), format!("/{name}")));
         }
         files.push((self.ca_bundle()?, certificates::FILE.to_owned()));
         let files: Vec<_> = files

@@ -179,13 +179,13 @@ impl Task {
 
     /// Whether the task compares with the speed of a test program, or runs for long enough that optimizing saves time.
     const fn is_optimized(&self) -> bool {
-        matches!(
-            self,
-            Self::Test { long: Some(_), .. }
-                | Self::E2e { release: true, .. }
-                | Self::Many { .. }
-                | Self::Soak { .. }
-        )
+        match self {
+            // These two suites compile the programs themselves.
+            Self::Test { long, .. } => !matches!(long, None | Some(Suite::Image | Suite::Packages)),
+            Self::E2e { release, .. } => *release,
+            Self::Many { .. } | Self::Soak { .. } => true,
+            _ => false,
+        }
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) enum Suite {
     Machines,
     /// The quick start with the image from the Dockerfile.
     Image,
+    /// The quick start with the programs that cargo installs from their packages, and from git.
+    Packages,
     /// The tight bounds on time, rates and memory, without Kubernetes. It needs an idle machine.
     Benchmarks,
     /// The same on Kubernetes.
@@ -126,6 +128,10 @@ impl Suite {
                 let archive = systems::image_from_dockerfile()?;
                 on_new_cluster(|| systems::quick_start_with(&archive, CLUSTER).map(|()| ONE))
             })],
+            Self::Packages => vec![
+                ("installed from crates", || installed_from("crates")),
+                ("installed from git", || installed_from("git")),
+            ],
             Self::Benchmarks => vec![
                 ("bounds without a cluster", || {
                     bounds(|it| it.needs != Needs::Kubernetes)
@@ -156,6 +162,10 @@ impl Suite {
             _ => Vec::new(),
         }
     }
+}
+
+fn installed_from(source: &str) -> Result<Tally> {
+    on_new_cluster(|| systems::quick_start_from(source, CLUSTER).map(|()| ONE))
 }
 
 fn is_worker(program: &Program) -> bool {

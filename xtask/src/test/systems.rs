@@ -1,9 +1,9 @@
-//! Runs the quick start with what users bring: a stock Debian, and the image from the Dockerfile. The
-//! scripts are in `tests/systems`.
+//! Runs the quick start with what users bring: a stock Debian, the image from the Dockerfile, and the
+//! programs from `cargo install`. The scripts are in `tests/systems`.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
 use crate::progress::step;
@@ -72,6 +72,25 @@ pub(super) fn quick_start_with(archive: &Path, cluster: Cluster) -> Result<()> {
     cluster.up_without_operator(&[])?;
     cluster.script("import.sh")?.arg(archive).quiet()?;
     quick_start::test(cluster)
+}
+
+/// Installs the shipped programs from a `source` of `packages.sh`, and runs the quick start with them.
+pub(super) fn quick_start_from(source: &str, cluster: Cluster) -> Result<()> {
+    let root = paths::cache()?.join("packages").join(source);
+    let install = script("packages.sh")?
+        .arg(source)
+        .arg(&root)
+        .args(checkout::shipped());
+    step(&format!("installing the programs from {source}"), || {
+        install.followed()
+    })?;
+    cluster.up_without_operator(&[])?;
+    cluster.load_operator(&root.join("bin/rivven-operator"))?;
+    quick_start::test(cluster)?;
+    let plugin = cluster.client(&root.join("bin/kubectl-rivven"));
+    let status = plugin.arg("status").read()?;
+    ensure!(status.contains("quickstart"), "{status}");
+    Ok(())
 }
 
 /// Each script has its own mount namespace, so that an interrupted run leaves no mount.

@@ -158,7 +158,7 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView, na
         {
             connector.reason = Some(Reason::ChangesMissing.as_str().to_owned());
             connector.message = Some(format!(
-                "the database no longer has all changes that the topic lacks. To continue without them, run: {}",
+                "the database no longer has all changes that the topic lacks. To skip them, and copy all tables again unless snapshotMode is never, run: {}",
                 start_over_command(namespace, pod, &connector.name)
             ));
         }

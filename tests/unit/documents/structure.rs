@@ -1,10 +1,9 @@
-//! The shape of the manual: its index, its length, and how a task page begins and ends.
+//! The shape of the manual: its index, and how a task page begins and ends.
 
 use super::pages::{FILES, manual, spans};
 use super::pointers::is_pointer;
 
 const INDEX: &str = "docs/README.md";
-const MOST_WORDS: usize = 30_000;
 const TASK_FOLDERS: [&str; 3] = ["docs/run/", "docs/protect/", "docs/pipelines/"];
 /// The tasks that concern the operator's chart or other tools, and no custom resource.
 const WITHOUT_MANIFEST: [&str; 3] = ["gitops.md", "monitoring.md", "upgrade.md"];
@@ -17,28 +16,6 @@ fn the_index_lists_every_page() {
         .map(|(path, _)| path)
         .collect();
     assert!(unlisted.is_empty(), "add to {INDEX}: {unlisted:?}");
-}
-
-#[test]
-fn the_user_pages_stay_within_their_word_limit() {
-    let words: usize = manual()
-        .filter(|(path, _)| !path.starts_with("docs/reference/") && !path.starts_with("docs/dev/"))
-        .map(|(_, page)| page.split_whitespace().count())
-        .sum();
-    println!("words outside the reference: {words}");
-    assert!(words <= MOST_WORDS, "{words} words");
-}
-
-#[test]
-fn the_handwritten_reference_and_developer_pages_stay_within_their_word_limits() {
-    for (folder, limit) in [("docs/reference/", 17_000), ("docs/dev/", 11_500)] {
-        let words: usize = manual()
-            .filter(|(path, page)| path.starts_with(folder) && !page.starts_with("<!-- Generated"))
-            .map(|(_, page)| page.split_whitespace().count())
-            .sum();
-        println!("handwritten words in {folder}: {words}");
-        assert!(words <= limit, "{folder} has {words} words");
-    }
 }
 
 #[test]

@@ -42,6 +42,7 @@ const PREFIXES: &[(&str, Class)] = &[
     ("Not leader", Class::NotLeader),
     ("Not the leader", Class::NotLeader),
     ("I/O error: No space left on device", Class::DiskFull),
+    (Refused::DISK_FULL, Class::DiskFull),
     ("RATE_LIMIT_EXCEEDED", Class::Overloaded),
     ("BUFFER_FULL", Class::Overloaded),
     ("WAL_ERROR", Class::Overloaded),
@@ -67,6 +68,24 @@ impl Class {
 pub struct Refused(pub String);
 
 impl Refused {
+    /// The code with which the proxy refuses records while the disk is full.
+    pub const DISK_FULL: &str = "DISK_FULL";
+    /// The code with which the proxy refuses records after an I/O error, until the pod is replaced.
+    pub const STORAGE_ERROR: &str = "STORAGE_ERROR";
+    /// What the proxy appends to the broker's "not found" for a topic that was not deleted.
+    pub const NOT_OPENED: &str = " (TOPIC_NOT_OPENED)";
+
+    /// Whether the message says that the proxy has paused writes. It has then forwarded none of the
+    /// records, so sending them again creates no duplicate.
+    pub fn is_pause(message: &str) -> bool {
+        message.starts_with(Self::DISK_FULL) || message.starts_with(Self::STORAGE_ERROR)
+    }
+
+    /// Whether the topic is on the volume, but the broker could not open it.
+    pub fn is_not_opened(error: &anyhow::Error) -> bool {
+        matches!(error.downcast_ref(), Some(Self(message)) if message.ends_with(Self::NOT_OPENED))
+    }
+
     /// Whether the error is a refusal of this class.
     pub fn is(error: &anyhow::Error, class: Class) -> bool {
         matches!(error.downcast_ref(), Some(Self(message)) if Class::of(message) == class)

@@ -30,7 +30,10 @@ pub(crate) fn parse_address(text: &str) -> Result<SocketAddrV4> {
 pub(crate) async fn connect(source: Ipv4Addr, broker: SocketAddrV4) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.set_nodelay(true)?;
-    socket.bind((source, 0).into())?;
+    // Other systems have only one loopback address, so there the broker sees all clients as one.
+    if cfg!(target_os = "linux") {
+        socket.bind((source, 0).into())?;
+    }
     timeout(CONNECT_TIMEOUT, socket.connect(broker.into())).await?
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct ClientPort {
     pub(crate) addresses: Addresses,
     pub(crate) tls: Option<(watch::Receiver<Current>, ServerName<'static>)>,
     pub(crate) inspector: Option<Inspector>,
-    pub(crate) version: Version,
+    pub(crate) version: Arc<Version>,
     /// Apart from `addresses`, so that leaked connections never keep a client from opening new ones.
     pub(crate) idle: Mutex<Slots>,
     pub(crate) gate: Option<Arc<Gate>>,

@@ -28,6 +28,7 @@ use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
+use crate::version::Version;
 use crate::workarounds::Workarounds;
 
 const MAX_CONNECTIONS: usize = 128;
@@ -54,6 +55,7 @@ pub(crate) struct HttpPort {
     pub(crate) gate: Option<Arc<Gate>>,
     pub(crate) metrics: Option<Arc<Metrics>>,
     pub(crate) workarounds: Option<Arc<Workarounds>>,
+    pub(crate) version: Arc<Version>,
     pub(crate) token: Option<String>,
     pub(crate) shutdown: Shutdown,
 }
@@ -170,6 +172,12 @@ impl HttpPort {
         let mut text = String::from_utf8(body.collect().await?.to_bytes().into())?;
         if let Ok(mut health @ Value::Object(_)) = serde_json::from_str(&text) {
             health["proxy"] = workarounds.health();
+            // The operator takes this field as a promise that the disk is protected.
+            if let Some(disk) = workarounds.disk_health().await
+                && !self.version.is_known_to_be_other().await
+            {
+                health["proxy"]["disk"] = disk;
+            }
             text = health.to_string();
             head.headers.remove(CONTENT_LENGTH);
         }

@@ -91,7 +91,8 @@ struct Arguments {
     /// The name that the certificate must be valid for.
     #[arg(long, value_name = "HOST", requires = "certificate_dir", value_parser = |host: &str| ServerName::try_from(host.to_owned()))]
     server_name: Option<ServerName<'static>>,
-    /// Keeps the last valid certificate, private key and access policy for a restart. Use a tmpfs.
+    /// Keeps the last valid certificate, private key and access policy, and the broker's I/O error, for a
+    /// restart. Use a tmpfs.
     #[arg(long, value_name = "DIR")]
     state_dir: PathBuf,
     /// The limit of connections to the client port from one address.
@@ -180,12 +181,13 @@ async fn serve(
         )
     };
     let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
+    let version = Arc::new(Version::new(arguments.broker, arguments.broker_http));
     let clients = Arc::new(ClientPort {
         broker: arguments.broker,
         addresses: Addresses::new(arguments.max_connections_per_ip),
         tls: tls.clone(),
         inspector: workarounds.clone().map(inspector).transpose()?,
-        version: Version::new(arguments.broker, arguments.broker_http),
+        version: version.clone(),
         idle: Slots::new(arguments.max_connections_per_ip, MAX_IDLE).into(),
         gate: gate.clone(),
         shutdown: shutdown.clone(),
@@ -197,6 +199,7 @@ async fn serve(
         gate,
         metrics: inspects.then_some(metrics),
         workarounds,
+        version,
         token: token.filter(|token| !token.is_empty()),
         shutdown: shutdown.clone(),
     });

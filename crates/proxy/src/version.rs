@@ -15,6 +15,7 @@ const FAULTY: [&str; 1] = ["0.0.22"];
 /// No container is replaced faster, so a new connection never gets the version of an earlier one.
 const MAX_AGE: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Version {
     broker: SocketAddrV4,
@@ -36,6 +37,12 @@ impl Version {
         let version = timeout(TIMEOUT, self.current()).await.ok();
         let version = version.context("the broker's /metrics does not answer: see its log")??;
         Ok(FAULTY.contains(&version.as_str()))
+    }
+
+    /// Whether the broker reports a version without workarounds, within the time that a probe can wait.
+    pub(crate) async fn is_known_to_be_other(&self) -> bool {
+        let answer = timeout(PROBE_TIMEOUT, self.needs_workarounds()).await;
+        matches!(answer, Ok(Ok(false)))
     }
 
     async fn current(&self) -> Result<String> {

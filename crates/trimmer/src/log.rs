@@ -79,12 +79,12 @@ impl LogFile {
 }
 
 /// Renames new files, and frees as much space as is safe while a broker may run.
-pub(crate) fn trim(dir: &Path, available: impl Fn() -> Result<u64>) -> Result<()> {
+pub(crate) fn trim(dir: &Path, reserve: u64, available: impl Fn() -> Result<u64>) -> Result<()> {
     let files = hide(dir)?;
     let available = available()?;
     // Closes the race with a full disk. A broker whose write has failed would append behind a partial
     // record as soon as there is space, and lose these records at its next start.
-    if available >= RESERVE {
+    if available >= reserve {
         let (closed, kept) = files.split_at(files.len().saturating_sub(KEPT_FILES));
         closed.iter().try_for_each(LogFile::delete)?;
         let mut large = kept.iter().filter(|file| file.is_large());
@@ -123,6 +123,13 @@ pub(crate) fn prepare_start(dir: &Path, available: u64) {
         // Not renamed, because a broker deletes this name when it stops.
         let _ = fs::hard_link(spare, dir.join(FIRST).with_extension(LOG));
     }
+}
+
+/// Returns the free bytes below which the log is not freed. It is half of what the proxy keeps free,
+/// also on a small volume, which the log would otherwise fill for good.
+pub(crate) fn reserve(dir: &Path) -> Result<u64> {
+    let volume = rustix::fs::statvfs(dir).context("cannot read the volume's size")?;
+    Ok(RESERVE.min(volume.f_blocks.saturating_mul(volume.f_frsize) / 8))
 }
 
 /// Returns the free bytes of the volume.
@@ -212,7 +219,9 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+// They count the blocks of sparse files, as the file systems of Linux allocate them.
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::io::Write;
     use std::time::{Duration, UNIX_EPOCH};
@@ -247,7 +256,7 @@ mod tests {
         let file = create(&dir, 0);
         for second in 0..3 {
             write(&file, second);
-            trim(dir.path(), || Ok(RESERVE)).unwrap();
+            trim(dir.path(), RESERVE, || Ok(RESERVE)).unwrap();
             assert_eq!(allocated(&file), 0);
         }
         assert!(list(dir.path(), LOG).unwrap().is_empty());
@@ -262,7 +271,7 @@ mod tests {
         for (second, file) in (0..).zip(&files) {
             write(file, second);
         }
-        trim(dir.path(), || Ok(RESERVE)).unwrap();
+        trim(dir.path(), RESERVE, || Ok(RESERVE)).unwrap();
         let links = |file: &File| file.metadata().unwrap().nlink();
         let links: Vec<u64> = files.iter().map(links).collect();
         assert_eq!(links, [0, 0, 0, 0, 0, 1, 1, 1, 1]);
@@ -273,17 +282,17 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let file = create(&dir, 0);
         write(&file, 0);
-        trim(dir.path(), || Ok(RESERVE - 1)).unwrap();
+        trim(dir.path(), RESERVE, || Ok(RESERVE - 1)).unwrap();
         assert!(allocated(&file) >= TRUNCATE_FROM);
         let logs = list(dir.path(), LOG).unwrap();
         assert!(logs.iter().all(|log| log.metadata.len() == 0));
 
         let restarted = create(&dir, 0);
-        trim(dir.path(), || Ok(0)).unwrap();
+        trim(dir.path(), RESERVE, || Ok(0)).unwrap();
         assert_eq!(allocated(&file), 0);
 
         write(&restarted, 1 << 32);
-        trim(dir.path(), || Ok(0)).unwrap();
+        trim(dir.path(), RESERVE, || Ok(0)).unwrap();
         assert!(allocated(&restarted) >= TRUNCATE_FROM);
     }
 
@@ -292,10 +301,10 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let earlier = create(&dir, 0);
         write(&earlier, 0);
-        trim(dir.path(), || Ok(FULL)).unwrap();
+        trim(dir.path(), RESERVE, || Ok(FULL)).unwrap();
         write(&create(&dir, 0), 1);
         for _ in 0..3 {
-            trim(dir.path(), || Ok(0)).unwrap();
+            trim(dir.path(), RESERVE, || Ok(0)).unwrap();
         }
         assert_eq!(earlier.metadata().unwrap().nlink(), 1);
         assert!(allocated(&earlier) >= TRUNCATE_FROM);

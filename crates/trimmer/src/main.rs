@@ -114,7 +114,7 @@ async fn run(dir: &Path) -> Result<()> {
     let _lock = File::open(dir).and_then(|dir| dir.lock_shared().map(|()| dir));
     println!("trimming the write-ahead log in {}", dir.display());
     loop {
-        log::trim(dir, || log::available(dir))?;
+        log::trim(dir, log::reserve(dir)?, || log::available(dir))?;
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
             () = tokio::time::sleep(INTERVAL) => {}

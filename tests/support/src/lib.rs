@@ -9,6 +9,8 @@
 pub mod bounds;
 pub mod certificates;
 pub mod commits;
+#[cfg(target_os = "linux")]
+pub mod disk;
 pub mod process;
 pub mod proxy;
 pub mod seed;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -19,7 +20,7 @@ pub struct Proxy {
     /// Its process.
     pub process: Process,
     http: SocketAddr,
-    _state: TempDir,
+    state: TempDir,
 }
 
 impl Proxy {
@@ -55,7 +56,7 @@ impl Proxy {
             address,
             process: Process::start(command, Signal::KILL),
             http,
-            _state: state,
+            state,
         };
         proxy.listening().await;
         proxy
@@ -67,23 +68,46 @@ impl Proxy {
         self.listening().await;
     }
 
+    /// `kill -9`, and a start with an empty state directory, as in a new pod.
+    pub async fn replace(&mut self) {
+        self.process.kill();
+        for file in std::fs::read_dir(&self.state).unwrap() {
+            std::fs::remove_file(file.unwrap().path()).unwrap();
+        }
+        self.restart().await;
+    }
+
+    /// What the proxy adds to the broker's health. Waits for a broker that is starting.
+    pub async fn health(&self) -> Value {
+        until("the broker's health", async || {
+            let mut health: Value = self.get("/health").await.parse().ok()?;
+            Some(health["proxy"].take())
+        })
+        .await
+    }
+
     /// The number of requests that have written to a topic or read from it.
     pub async fn requests(&self, topic: &str) -> u64 {
-        let (mut stream, mut text) = (TcpStream::connect(self.http).await.unwrap(), String::new());
-        stream
-            .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
-            .await
-            .unwrap();
-        stream.read_to_string(&mut text).await.unwrap();
+        let text = self.get("/metrics").await;
         let name = format!("rivven_proxy_requests_total{{user=\"\",topic=\"{topic}\"}} ");
         let count = text.lines().find_map(|line| line.strip_prefix(&name));
         count.map_or(0, |count| count.parse().unwrap())
     }
 
+    async fn get(&self, path: &str) -> String {
+        let mut stream = TcpStream::connect(self.http).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.unwrap();
+        text.split_once("\r\n\r\n").unwrap().1.to_owned()
+    }
+
     async fn listening(&mut self) {
         until("the proxy", async || {
             self.process.assert_running();
-            TcpStream::connect(self.address).await.ok()
+            // The proxy opens this port last.
+            TcpStream::connect(self.http).await.ok()
         })
         .await;
     }

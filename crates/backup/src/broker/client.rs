@@ -25,6 +25,8 @@ const AWAY: Duration = Duration::from_mins(2);
 const PACE: Duration = Duration::from_millis(500);
 /// The pause after a denial. The proxy slows down clients whose logins fail often.
 const DENIED_PACE: Duration = Duration::from_secs(2);
+/// The pause before records are sent again to a broker whose disk is full.
+const FULL_PACE: Duration = Duration::from_secs(2);
 /// How long a caller that retries by itself waits for an answer.
 const QUICK_ANSWER: Duration = Duration::from_secs(20);
 
@@ -118,10 +120,26 @@ impl Broker {
         }
     }
 
-    /// Whether a topic exists. Unlike the list of topics, this fails if the login may not see it.
+    /// Whether a topic exists. Unlike the list of topics, this fails if the login may not see it,
+    /// or if the broker could not open it.
     pub(crate) async fn has_topic(&mut self, topic: &str) -> Result<bool> {
         match self.partitions(topic).await {
+            Err(error) if Refused::is_not_opened(&error) => bail!(
+                "the broker could not open the topic {topic}: see its log, and the condition FilesAvailable of the RivvenCluster"
+            ),
             Err(error) if error.is::<Refused>() => Ok(false),
+            count => Ok(count? > 0),
+        }
+    }
+
+    /// Whether a topic that is not listed may exist all the same.
+    pub(crate) async fn may_hide(&mut self, name: &str) -> Result<bool> {
+        let topic = name.to_owned();
+        if self.denies(Request::GetMetadata { topic }).await? {
+            return Ok(true);
+        }
+        match self.partitions(name).await {
+            Err(error) if error.is::<Refused>() => Ok(Refused::is_not_opened(&error)),
             count => Ok(count? > 0),
         }
     }
@@ -270,7 +288,8 @@ impl Transport for Link {
             request,
             Request::PublishBatch { .. } | Request::CreateTopic { .. } | Request::Ping
         );
-        let began = Instant::now();
+        let mut began = Instant::now();
+        let mut is_paused = false;
         loop {
             let answer = match self.is_same().await {
                 Ok(is_same) => {
@@ -294,6 +313,13 @@ impl Transport for Link {
                 Err(error) if is_repeatable || error.is::<RateLimited>() => {
                     ensure!(self.retries && began.elapsed() < AWAY, error);
                     sleep(PACE).await;
+                }
+                Ok(Response::Error { message }) if Refused::is_pause(&message) => {
+                    if !std::mem::replace(&mut is_paused, true) {
+                        eprintln!("waiting until the broker takes records again: {message}");
+                    }
+                    sleep(FULL_PACE).await;
+                    began = Instant::now();
                 }
                 answer => return answer,
             }

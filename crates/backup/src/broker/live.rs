@@ -31,7 +31,8 @@ impl Live {
         known: Vec<&String>,
     ) -> Result<Self> {
         let mut names: BTreeSet<_> = broker.topics().await?.into_iter().collect();
-        // The list lacks the topics that the login may not see. They must not pass for deleted.
+        // The list lacks the topics that the login may not see, and those that the broker could not
+        // open. They must not pass for deleted.
         let mut unlisted: BTreeSet<_> = choice.chosen.topics.iter().collect();
         unlisted.retain(|name| !name.contains('*') && choice.has(name));
         unlisted.extend(known);
@@ -40,8 +41,7 @@ impl Live {
             let may_exist = if choice.has(name) {
                 broker.has_topic(name).await?
             } else {
-                let topic = name.clone();
-                broker.denies(Request::GetMetadata { topic }).await?
+                broker.may_hide(name).await?
             };
             names.extend(may_exist.then(|| name.clone()));
         }
@@ -53,7 +53,7 @@ impl Live {
             match topic(broker, name).await {
                 Ok(topic) => drop(topics.insert(name.clone(), topic)),
                 // It was deleted since.
-                Err(error) if error.is::<Refused>() && !broker.topics().await?.contains(name) => {}
+                Err(error) if error.is::<Refused>() && !broker.has_topic(name).await? => {}
                 Err(error) => return Err(error.context(format!("the topic {name} cannot be read"))),
             }
         }

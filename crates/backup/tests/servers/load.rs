@@ -35,7 +35,7 @@ const PAGE: u32 = 100;
 /// of its delayed ACK. A faster one would put more load on the broker behind the proxy.
 const PACE: Duration = Duration::from_millis(50);
 
-fn beside(name: &str) -> Command {
+pub fn beside(name: &str) -> Command {
     Command::new(Path::new(PROGRAM).with_file_name(name))
 }
 
@@ -43,13 +43,16 @@ pub struct Pod {
     /// Where clients connect.
     pub address: SocketAddr,
     pub proxy: Option<Proxy>,
-    _trimmer: Process,
+    pub trimmer: Process,
     pub broker: Released,
 }
 
 impl Pod {
     pub async fn start(volume: TempDir, has_proxy: bool) -> Self {
-        let broker = Released::start(volume).await;
+        Self::around(Released::start(volume).await, has_proxy).await
+    }
+
+    pub async fn around(broker: Released, has_proxy: bool) -> Self {
         let mut trimmer = beside("rivven-wal-trimmer");
         trimmer.arg("--dir").arg(broker.data.path().join("wal"));
         let proxy = if has_proxy {
@@ -60,7 +63,7 @@ impl Pod {
         Self {
             address: proxy.as_ref().map_or(broker.address, |it| it.address),
             proxy,
-            _trimmer: Process::start(trimmer, Signal::KILL),
+            trimmer: Process::start(trimmer, Signal::KILL),
             broker,
         }
     }

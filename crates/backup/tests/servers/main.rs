@@ -18,6 +18,7 @@ mod documents;
 mod earlier;
 mod encrypted;
 mod expired;
+mod full_disk;
 mod generations;
 mod load;
 mod losses;

@@ -1,11 +1,13 @@
 //! Backups beside the proxy's safeguards, and the whole pod under load.
 
 use std::collections::HashSet;
+use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use chrono::{TimeDelta, Utc};
 use rivven_test_support::bounds;
+use rivven_test_support::process::output;
 use rivven_test_support::seed::seed;
 use rivven_test_support::wait::eventually;
 use rivven_test_support::wire::append;
@@ -14,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::broker::Released;
 use crate::cli::{Site, time};
-use crate::load::{Load, Pod, TOPIC, UNCOMMITTED, begin};
+use crate::load::{Load, Pod, TOPIC, UNCOMMITTED, begin, beside};
 use crate::made::{add_with_groups, orders, records};
 
 async fn pod_with(partitions: u32) -> Pod {
@@ -75,6 +77,37 @@ async fn aborted_records_at_the_end_of_a_partition_are_passed_once() {
     append(&mut client, TOPIC, 0, "next").await.unwrap();
     follower.caught_up().await;
     assert_eq!(site.restore("").await["records"], 1);
+}
+
+#[tokio::test]
+async fn a_topic_that_the_broker_could_not_open_is_not_saved_as_deleted() {
+    let site = Site::new();
+    let mut pod = pod_with(40).await;
+    let address = pod.address.to_string();
+    let mut client = pod.client().await;
+    for topic in [TOPIC, "audit", "deleted"] {
+        append(&mut client, topic, 0, "saved").await.unwrap();
+    }
+    site.run(&site.creation(&address)).await.ok();
+    client.delete_topic("deleted").await.unwrap();
+    site.run(&site.creation(&address)).await.ok();
+
+    pod.trimmer.kill();
+    pod.broker.process.kill();
+    let script = r#"ulimit -n 64; "$0" check --count-files --data-dir "$1""#;
+    let trimmer = beside("rivven-wal-trimmer");
+    let mut check = Command::new("sh");
+    check.args(["-c", script]).arg(trimmer.get_program());
+    assert!(output(check.arg(pod.broker.data.path())).contains("closed: orders"));
+    pod.broker.restart().await;
+    // The broker now drops the closed topic from its list.
+    let mut client = pod.client().await;
+    client.create_topic("new", Some(1)).await.unwrap();
+
+    let error = "could not open the topic orders";
+    site.run(&site.creation(&address)).await.fails(1, error);
+    site.follow(&address, 1).await.reports_error(error).await;
+    assert_eq!(site.restore("").await["records"], 2);
 }
 
 mod long {

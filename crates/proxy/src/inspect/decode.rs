@@ -101,6 +101,7 @@ pub(super) fn head(frame: &[u8]) -> Result<Head> {
             partition,
             batch: is_batch.then_some(records.try_into()?),
             largest: 0,
+            bytes: 0,
             transaction,
             sequence: None,
         },

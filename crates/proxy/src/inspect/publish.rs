@@ -45,6 +45,7 @@ impl<S: Stream> Publishing<'_, S> {
             self.client.consume(dropped);
         }
         let size = self.client.remaining();
+        publish.records.bytes = size;
         let outcome = match self.stream_records(&mut publish).await {
             Ok(()) => self.complete(publish.records, must_exist).await?,
             Err(error) if error.is::<io::Error>() => return Err(error),

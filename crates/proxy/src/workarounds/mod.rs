@@ -2,13 +2,16 @@
 //! None keeps a record. `tests/conformance` shows which of the faults a broker has.
 
 mod clock;
+mod closed;
 mod gaps;
 mod groups;
 mod idempotence;
+mod io_error;
 mod peer;
 mod reads;
 mod records;
 mod requests;
+mod reserve;
 mod segments;
 mod settings;
 mod skips;

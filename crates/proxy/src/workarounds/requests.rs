@@ -10,11 +10,15 @@ use rivven_broker_client::Partition;
 use rivven_protocol::{Request, Response, TopicConfigEntry};
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
 
+use super::closed;
 use super::groups::{Assignment, Groups};
 use super::idempotence::{Producer, Producers};
+use super::io_error::IoError;
 use super::peer::Peer;
 use super::reads::{Fetch, Page, Reading, Reads};
+use super::reserve::{Reserve, Usage};
 use super::settings::{self, CLEANUP_POLICY, Settings};
 use super::table::Table;
 use super::transactions::Transactions;
@@ -23,10 +27,13 @@ use crate::frames::error;
 use crate::shutdown::Shutdown;
 use crate::upstream::Upstream;
 
+/// A volume that hangs must not fail the probes of the pod.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Keeps the offsets of aborted records. Use a folder in the broker's data directory, where the proxy
-    /// also looks up the ends of gaps. Default: --state-dir.
+    /// also looks up the ends of gaps and keeps a reserve of free space. Default: --state-dir.
     #[arg(long, value_name = "DIR", requires = "frames")]
     data_dir: Option<PathBuf>,
     /// Refuses to begin transactions.
@@ -37,7 +44,14 @@ pub(crate) struct Options {
     pub(super) enforce_max_message_bytes: bool,
 }
 
+/// What protects the broker's volume, if the proxy has a folder on it.
+pub(super) struct Disk {
+    pub(super) reserve: Reserve,
+    pub(super) io_error: IoError,
+}
+
 pub(crate) struct Workarounds {
+    pub(super) disk: Option<Disk>,
     pub(super) options: Options,
     pub(super) producers: Producers,
     pub(super) settings: Settings,
@@ -57,7 +71,15 @@ impl Workarounds {
         shutdown: &Shutdown,
     ) -> Result<Self> {
         let on_volume = options.data_dir.as_deref();
+        let disk = match on_volume {
+            Some(folder) => Some(Disk {
+                reserve: Reserve::new(folder),
+                io_error: IoError::load(state_dir, broker)?,
+            }),
+            None => None,
+        };
         Ok(Self {
+            disk,
             transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
             reads: Reads::new(on_volume, shutdown.clone()),
             options,
@@ -78,6 +100,18 @@ impl Workarounds {
             "abortedRanges": self.transactions.aborted_ranges(),
             "losses": losses,
         })
+    }
+
+    /// What the operator reports about the broker's volume.
+    pub(crate) async fn disk_health(&self) -> Option<Value> {
+        let disk = self.disk.as_ref()?;
+        let usage = timeout(USAGE_TIMEOUT, disk.reserve.usage()).await;
+        let usage = usage.ok().flatten();
+        Some(json!({
+            "full": usage.is_some_and(Usage::is_full),
+            "ioError": disk.io_error.message(),
+            "usage": usage,
+        }))
     }
 
     /// Aborts overdue transactions, and forgets aborted records that are deleted. Never returns.
@@ -139,7 +173,7 @@ impl Workarounds {
             | Request::SyncGroup { .. }
             | Request::AlterQuotas { .. }
             | Request::AlterTopicConfig { .. } => true,
-            Request::GetOffsetBounds { .. } => peer == Peer::Copier,
+            Request::GetOffsetBounds { .. } | Request::GetMetadata { .. } => peer == Peer::Copier,
             other => transactional(other).is_some(),
         }
     }
@@ -232,6 +266,13 @@ impl Workarounds {
                     && let Some(open) = self.transactions.first_open(&partition).await
                 {
                     *latest = open.max(*earliest).min(*latest);
+                }
+                Ok(answer)
+            }
+            Request::GetMetadata { topic } => {
+                let mut answer = broker.ask(&request).await?;
+                if let Some(data) = self.options.data_dir.as_deref().and_then(Path::parent) {
+                    closed::explain(&mut answer, data, topic).await?;
                 }
                 Ok(answer)
             }

@@ -9,6 +9,7 @@
 //! Bound: one entry for each unanswered write, and an offset for the partitions in a [`Table`].
 
 use std::fs::File;
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -65,13 +66,25 @@ impl Drop for Pending<'_> {
         if let Some(folder) = self.volume.cloned() {
             spawn_blocking(move || {
                 let existing = folder.ancestors().find_map(|it| File::open(it).ok());
-                if let Some(Err(error)) = existing.map(rustix::fs::syncfs) {
+                if let Some(Err(error)) = existing.as_ref().map(sync_volume) {
                     log::limited(format_args!("cannot sync the broker's volume: {error}"));
                 }
                 drop(end);
             });
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+fn sync_volume(folder: &File) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(folder)?)
+}
+
+/// Other systems can only sync all volumes, and may return before the disk has the data.
+#[cfg(not(target_os = "linux"))]
+fn sync_volume(folder: &File) -> io::Result<()> {
+    rustix::fs::sync();
+    folder.sync_all()
 }
 
 /// All records before an offset are synced.

@@ -5,6 +5,7 @@
 //! refuses these records.
 
 use anyhow::Result;
+use rivven_fsm::cluster::canary;
 use rivven_protocol::{MAX_MESSAGE_SIZE, Response};
 use sha2::{Digest, Sha256};
 
@@ -15,6 +16,10 @@ use crate::log::printable;
 
 /// An answer adds its header, and the record's offset, partition, lengths and time.
 const MAX_READABLE_BYTES: usize = MAX_MESSAGE_SIZE - 40;
+/// More than the broker adds to a record in a segment or in its log, besides the topic's name.
+const RECORD_OVERHEAD: u64 = 64;
+/// A write can begin a new block in each file, or a new segment.
+const WRITE_OVERHEAD: u64 = 16 << 10;
 
 /// What is known about a request whose records have streamed through.
 pub(crate) struct Records {
@@ -24,6 +29,8 @@ pub(crate) struct Records {
     pub(crate) batch: Option<u32>,
     /// The bytes of key and value of the largest record.
     pub(crate) largest: usize,
+    /// The size of the whole request.
+    pub(crate) bytes: usize,
     pub(crate) transaction: Option<String>,
     pub(crate) sequence: Option<Sequence>,
 }
@@ -49,6 +56,7 @@ impl Workarounds {
         }
         let (topic, transactions) = (records.topic.as_str(), &self.transactions);
         let store = self.reads.unsynced.track(topic, records.partition, store);
+        let store = std::pin::pin!(self.protect_disk(records, store));
         let Some(sequence) = records.sequence else {
             return transactions.write_outside(topic, store).await;
         };
@@ -88,6 +96,25 @@ impl Workarounds {
         Ok(records.receipt(sequence, (partition, offset), false))
     }
 
+    /// Runs `store`, unless the disk is full or a write has failed.
+    async fn protect_disk(
+        &self,
+        records: &Records,
+        store: impl Future<Output = Result<Response>>,
+    ) -> Result<Response> {
+        let Some(disk) = &self.disk else {
+            return store.await;
+        };
+        let admitted = disk.reserve.admit(records.disk_bytes()).await;
+        let write = async {
+            match &admitted {
+                Err(refusal) if !records.is_canary() => Ok(refusal.clone()),
+                _ => store.await,
+            }
+        };
+        disk.io_error.guard(&records.topic, write).await
+    }
+
     async fn check_size(&self, records: &Records) -> Result<Option<Response>> {
         let Records { topic, largest, .. } = records;
         let problem = if *largest > MAX_READABLE_BYTES {
@@ -109,6 +136,18 @@ impl Workarounds {
 }
 
 impl Records {
+    /// The most space that they take. The broker writes each record to its log and to a segment.
+    fn disk_bytes(&self) -> u64 {
+        let count = u64::from(self.batch.unwrap_or(1));
+        let headers = count * (RECORD_OVERHEAD + self.topic.len() as u64);
+        2 * (self.bytes as u64 + headers) + WRITE_OVERHEAD
+    }
+
+    /// The operator's test record may use the reserve, because it tells a full disk from a broken one.
+    fn is_canary(&self) -> bool {
+        canary::is_reserved(&self.topic) && self.batch.is_none() && self.largest <= 1
+    }
+
     fn fingerprint(&self, sequence: Sequence) -> u128 {
         let hash = Sha256::new_with_prefix(sequence.content)
             .chain_update(sequence.number.to_be_bytes())

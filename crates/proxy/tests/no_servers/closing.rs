@@ -67,6 +67,7 @@ async fn a_client_that_does_not_read_neither_fills_memory_nor_prevents_the_exit(
     let answer = vec![0; 1 << 20];
     while let Ok(written) = timeout(Duration::from_millis(500), broker.write_all(&answer)).await {
         written.unwrap();
+        #[cfg(target_os = "linux")]
         assert!(proxy.peak_kib() < 32 * 1024);
     }
     drop(broker);

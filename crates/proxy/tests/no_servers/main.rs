@@ -14,4 +14,6 @@ mod closing;
 mod examples;
 mod forwarder;
 mod http;
+// Only Linux has more than one loopback address.
+#[cfg(target_os = "linux")]
 mod limits;

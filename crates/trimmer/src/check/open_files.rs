@@ -17,7 +17,7 @@ use super::partition::bases;
 use super::report::{Files, Report};
 use super::write;
 
-/// A folder with the name of a segment, which the broker cannot open as a file.
+/// A folder with the name of a segment, which the broker cannot open as a file. The proxy looks for it too.
 const MARK: &str = "partition-0/18446744073709551615.log";
 const ENTRY: &str = "topic.json";
 /// An idle broker holds about half of these besides its segments. Without the rest it serves nobody.

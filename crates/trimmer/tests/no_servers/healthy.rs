@@ -1,12 +1,8 @@
 //! Volumes that the check must neither change nor report.
 
 use std::fs;
-use std::process::Command;
 
-use rivven_test_support::process::output;
-
-use crate::support::files::{INDEX, ONE_SEGMENT, Volume};
-use crate::support::pod::PROGRAM;
+use crate::support::files::{INDEX, Volume};
 use crate::support::pod::assert_left_alone;
 
 #[tokio::test]
@@ -33,8 +29,16 @@ async fn new_compacted_and_expired_volumes_are_left_alone() {
     assert_left_alone(volume.path());
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn the_check_reads_only_the_end_of_a_large_segment_and_needs_little_memory() {
+    use std::process::Command;
+
+    use rivven_test_support::process::output;
+
+    use crate::support::files::ONE_SEGMENT;
+    use crate::support::pod::PROGRAM;
+
     let volume = Volume::new(ONE_SEGMENT);
     volume.append(80, &vec![1; 1 << 20]).await;
     // A process inherits the counters of the children that it has waited for.

@@ -2,10 +2,10 @@
 
 use std::fs::{self, File};
 
+use rivven_test_support::disk::Disk;
 use rivven_test_support::wait::eventually;
 
 use crate::support::client::{Client, Records};
-use crate::support::disk::Disk;
 use crate::support::files::{LOG, length, resize, zero};
 use crate::support::pod::{Pod, check, repair};
 

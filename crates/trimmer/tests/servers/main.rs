@@ -10,4 +10,5 @@ mod healthy;
 mod open_files;
 mod power_cuts;
 mod repairs;
+mod reserve;
 mod support;

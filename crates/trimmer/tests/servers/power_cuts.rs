@@ -6,13 +6,13 @@ use std::process::Command;
 use fastrand::Rng;
 use futures::future::join_all;
 use rivven_protocol::{Request, Response};
+use rivven_test_support::disk::Disk;
 use rivven_test_support::process::{Process, Signal};
 use rivven_test_support::seed::seed;
 use rivven_test_support::wait::{eventually, in_time};
 use tokio::sync::Notify;
 
 use crate::support::client::{Client, Records, TOPIC};
-use crate::support::disk::Disk;
 use crate::support::files::LOG;
 use crate::support::pod::{Pod, Summary, check, repair};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use rivven_broker_client::{Class, Partition};
+use rivven_broker_client::{Class, Partition, Refused};
 use rivven_protocol::{Request, Response};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
@@ -332,6 +332,7 @@ impl Transactions {
                     offset,
                     at: now(),
                 },
+                Response::Error { message } if Refused::is_pause(message) => Step::NotStored,
                 Response::Error { message }
                     if matches!(Class::of(message), Class::DiskFull | Class::Other) =>
                 {

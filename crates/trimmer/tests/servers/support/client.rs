@@ -45,6 +45,9 @@ impl Client {
     }
 
     pub async fn send(&mut self, request: Request) -> io::Result<Response> {
+        #[cfg(not(target_os = "linux"))]
+        let without_delay = |_: &TcpStream| {};
+        #[cfg(target_os = "linux")]
         let without_delay = |stream: &TcpStream| drop(stream.set_quickack(true));
         match in_time(wire::exchange(&mut self.0, &request, without_delay)).await? {
             Response::Error { message } => Err(io::Error::other(message)),

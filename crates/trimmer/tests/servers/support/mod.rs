@@ -1,4 +1,3 @@
 pub mod client;
-pub mod disk;
 pub mod files;
 pub mod pod;

@@ -1,6 +1,6 @@
 //! The containers of a broker's pod.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -58,7 +58,8 @@ impl Pod {
     pub fn new(data: &Path) -> Self {
         fs::create_dir_all(data.join("wal")).unwrap();
         fs::write(data.join("wal/.last_replayed_lsn"), u64::MAX.to_string()).unwrap();
-        rustix::fs::syncfs(File::open(data).unwrap()).unwrap();
+        #[cfg(target_os = "linux")]
+        rustix::fs::syncfs(fs::File::open(data).unwrap()).unwrap();
         Self {
             data: data.to_owned(),
             addresses: [address(), address()],

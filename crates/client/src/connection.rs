@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
 use rustls::ClientConfig;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::either::Either;
 
 use crate::error::RateLimited;
 use crate::net::{self, Stream};
@@ -19,10 +20,14 @@ const MAX_RESPONSE_BYTES: u32 = 24 << 20;
 const REQUESTS_PER_SECOND: u32 = 5000;
 const TIMED_OUT: &str = "timed out";
 
+trait Tunnel: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Tunnel for T {}
+
 /// A connection for one request at a time. It must be dropped after an error or a cancelled
 /// request, because a part of a response may be left on it.
 pub struct Connection {
-    stream: Stream,
+    stream: Either<Stream, Box<dyn Tunnel>>,
     /// Requests since `counted_from`.
     requests: u32,
     counted_from: Instant,
@@ -44,8 +49,26 @@ impl Connection {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
             net::start_tls(tcp, config, name.unwrap_or(host.trim_matches(['[', ']']))).await
         };
+        let stream = timeout(limit, connect).await.ok().context(TIMED_OUT)??;
+        Self::handshake(Either::Left(stream), client_id, limit).await
+    }
+
+    /// Uses a stream that already leads to a broker, such as a forwarded port.
+    pub async fn through(
+        tunnel: impl AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static,
+        client_id: &str,
+        limit: Duration,
+    ) -> Result<Self> {
+        Self::handshake(Either::Right(Box::new(tunnel)), client_id, limit).await
+    }
+
+    async fn handshake(
+        stream: Either<Stream, Box<dyn Tunnel>>,
+        client_id: &str,
+        limit: Duration,
+    ) -> Result<Self> {
         let mut connection = Self {
-            stream: timeout(limit, connect).await.ok().context(TIMED_OUT)??,
+            stream,
             requests: 0,
             counted_from: Instant::now(),
         };
@@ -93,7 +116,9 @@ impl Connection {
         // The broker sends length and body separately and without TCP_NODELAY, so the body would
         // wait 40 ms for a delayed acknowledgement.
         #[cfg(target_os = "linux")]
-        net::tcp(&self.stream).set_quickack(true)?;
+        if let Either::Left(stream) = &self.stream {
+            net::tcp(stream).set_quickack(true)?;
+        }
         let mut body = vec![0; length as usize];
         self.stream.read_exact(&mut body).await?;
         Ok(match wire::decode(&body) {

@@ -5,6 +5,7 @@ mod connection;
 mod error;
 mod login;
 pub mod net;
+pub mod pack;
 pub mod pem;
 mod reader;
 pub mod redact;

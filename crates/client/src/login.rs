@@ -1,4 +1,4 @@
-//! Logs a connection in by SCRAM, with a password from a file.
+//! Logs a connection in by SCRAM.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,12 +16,18 @@ use crate::scram::{Challenge, ClientFirst, Key, salted_password};
 /// The password, salt and rounds from which a key is derived.
 type KeyInput = (String, Vec<u8>, u32);
 
-/// A user and the file with its password. Clones share the derived key.
+#[derive(Clone)]
+enum Password {
+    File(PathBuf),
+    Given { text: String, origin: String },
+}
+
+/// A user and its password. Clones share the derived key.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Login {
     username: String,
-    password_file: PathBuf,
+    password: Password,
     derived: Arc<Mutex<Option<(KeyInput, Key)>>>,
 }
 
@@ -30,7 +36,16 @@ impl Login {
     pub fn new(username: String, password_file: PathBuf) -> Self {
         Self {
             username,
-            password_file,
+            password: Password::File(password_file),
+            derived: Arc::default(),
+        }
+    }
+
+    /// Uses a password that is in no file. Errors name `origin` as the place to correct it.
+    pub fn with_password(username: String, text: String, origin: String) -> Self {
+        Self {
+            username,
+            password: Password::Given { text, origin },
             derived: Arc::default(),
         }
     }
@@ -60,14 +75,17 @@ impl Login {
 
     /// Reads the file at each call, because passwords are rotated.
     fn password(&self) -> Result<String> {
+        let file = match &self.password {
+            Password::File(file) => file,
+            Password::Given { text, .. } => return Ok(text.clone()),
+        };
         let unusable = |cause: &str| {
             Denied(format!(
                 "the password file {} cannot be used ({cause}): correct the file or its path",
-                self.password_file.display()
+                file.display()
             ))
         };
-        let text = std::fs::read_to_string(&self.password_file)
-            .map_err(|error| unusable(&error.to_string()))?;
+        let text = std::fs::read_to_string(file).map_err(|error| unusable(&error.to_string()))?;
         let password = text.trim_end_matches(['\r', '\n']);
         ensure!(!password.is_empty(), unusable("it is empty"));
         Ok(password.to_owned())
@@ -88,10 +106,13 @@ impl Login {
     }
 
     fn denied(&self, cause: &anyhow::Error) -> anyhow::Error {
+        let origin = match &self.password {
+            Password::File(file) => file.display().to_string(),
+            Password::Given { origin, .. } => origin.clone(),
+        };
         anyhow::Error::new(Denied(format!(
-            "cannot log in to the broker as {} ({cause}). A new login can take two minutes to apply; otherwise check the user, the password in {}, and that the cluster uses logins",
-            self.username,
-            self.password_file.display()
+            "cannot log in to the broker as {} ({cause}). A new login can take two minutes to apply; otherwise check the user, the password in {origin}, and that the cluster uses logins",
+            self.username
         )))
     }
 }

@@ -7,7 +7,7 @@ use clap::{Arg, Command, ValueHint};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Resource;
 use kube::api::ListParams;
-use rivven_operator::api::{RivvenBackup, RivvenCluster, RivvenConnect};
+use rivven_operator::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenUser};
 
 use crate::server::{Error, Server, Target};
 use crate::text::{plain, print};
@@ -65,7 +65,8 @@ pub async fn complete(root: &Command, words: &[String]) -> Result<ExitCode, Erro
         match flag.get_id().as_str() {
             "namespace" => names::<Namespace>(before, false).await,
             "backup" => names::<RivvenBackup>(before, true).await,
-            "into" => names::<RivvenCluster>(before, true).await,
+            "user" => names::<RivvenUser>(before, true).await,
+            "into" | "cluster" => names::<RivvenCluster>(before, true).await,
             _ => flag
                 .get_possible_values()
                 .iter()
@@ -80,6 +81,8 @@ pub async fn complete(root: &Command, words: &[String]) -> Result<ExitCode, Erro
         if command.get_positionals().next().is_some() {
             match command.get_name() {
                 "backup" | "restore" => names::<RivvenBackup>(before, true).await,
+                // Only the broker knows its topics and groups.
+                "produce" | "consume" | "groups" | "rewind" => Vec::new(),
                 "copy" => names::<RivvenConnect>(before, true).await,
                 "confirm" => [
                     ("cluster", names::<RivvenCluster>(before, true).await),

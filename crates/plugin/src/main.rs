@@ -9,6 +9,7 @@ mod commands;
 mod complete;
 mod confirm;
 mod dashboard;
+mod interrupt;
 mod kubeconfig;
 mod logs;
 mod name;
@@ -25,6 +26,8 @@ mod server;
 mod sources;
 mod status;
 mod text;
+mod tls;
+mod topics;
 mod upstream;
 
 use std::process::ExitCode;
@@ -45,6 +48,7 @@ use report::ReportArgs;
 use server::{Error, Target};
 use sources::{CopyArgs, VerifyArgs};
 use status::StatusArgs;
+use topics::{consume, groups, produce, rewind};
 
 /// Inspect and operate Rivven clusters.
 #[derive(Debug, Parser)]
@@ -78,6 +82,21 @@ enum Command {
     Check(NameArgs),
     /// Show the logs of a cluster's brokers, merged by time.
     Logs(LogsArgs),
+    /// Publish each line of the standard input to a topic.
+    #[command(after_help = "Exit code: 0 if every line is acknowledged, 2 if not.")]
+    Produce(produce::ProduceArgs),
+    /// Print the records of a topic. No offset is committed.
+    #[command(
+        after_help = "Exit code: 0 if all is read, 1 if a record is too large, 2 after an error."
+    )]
+    Consume(consume::ConsumeArgs),
+    /// Show the offsets and the lag of consumer groups.
+    Groups(groups::GroupsArgs),
+    /// Move the offsets of a consumer group, after a confirmation.
+    #[command(
+        after_help = "Exit code: 0 if it is moved, 1 if you decline, 2 if it is refused or fails."
+    )]
+    Rewind(rewind::RewindArgs),
     /// List the requests that lack a login or a right.
     #[command(after_help = "Exit code: 0 if there are none, 1 if there are some, 2 if unknown.")]
     Refusals(RefusalsArgs),
@@ -170,6 +189,10 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Raft(args) => raft::run(&args, &cli.target).await,
         Command::Check(args) => check::run(&args, &cli.target).await,
         Command::Logs(args) => logs::run(&args, &cli.target).await,
+        Command::Produce(args) => Ok(Box::pin(produce::run(&args, &cli.target)).await?),
+        Command::Consume(args) => Ok(Box::pin(consume::run(&args, &cli.target)).await?),
+        Command::Groups(args) => Ok(Box::pin(groups::run(&args, &cli.target)).await?),
+        Command::Rewind(args) => Ok(Box::pin(rewind::run(&args, &cli.target)).await?),
         Command::Report(args) => Box::pin(report::run(&args, &cli.target)).await,
         Command::Restart(args) => change::restart(&args, &cli.target).await,
         Command::Pause(args) => change::pause(&args, &cli.target, true).await,

@@ -1,5 +1,6 @@
 //! A client for the API server, configured like kubectl.
 
+use std::borrow::Borrow;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::{kubeconfig, name};
 
 /// The connect timeout. It is short because a user waits at the terminal.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The maximum number of clusters that an error message lists.
+/// The maximum number of names that an error message lists.
 const NAMED: usize = 10;
 /// The kinds that refer to a cluster, in the order in which they are shown.
 pub const DEPENDENTS: [Kind; Kind::ALL.len() - 1] = [
@@ -65,13 +66,30 @@ pub enum Error {
     NotInstalled,
     /// The API server refused, or did not answer.
     #[error("{}", in_words(.0))]
-    Kubernetes(#[from] kube::Error),
+    Kubernetes(kube::Error),
     /// The output cannot be written.
     #[error("{0}")]
     Output(#[from] std::io::Error),
     /// The user's input is invalid.
     #[error("{0}")]
     Usage(String),
+}
+
+// Not `#[from]`: the message has the cause already, and a chain of errors would repeat it.
+impl From<kube::Error> for Error {
+    fn from(error: kube::Error) -> Self {
+        Self::Kubernetes(error)
+    }
+}
+
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Self {
+        let message = format!("{error:#}");
+        match error.downcast() {
+            Ok(output @ Self::Output(_)) => output,
+            _ => Self::Usage(message),
+        }
+    }
 }
 
 fn in_words(error: &kube::Error) -> String {
@@ -117,6 +135,17 @@ pub fn pick(object: &Value, fields: &[&str]) -> Value {
         .collect()
 }
 
+/// Lists the names that exist, for the error about one that does not.
+pub fn existing(names: &[impl Borrow<str>]) -> String {
+    let more = names.len().saturating_sub(NAMED);
+    match names {
+        [] => "there is none".to_owned(),
+        [one] => format!("there is {}", one.borrow()),
+        _ if more > 0 => format!("there are {} and {more} more", names[..NAMED].join(", ")),
+        _ => format!("there are {}", names.join(", ")),
+    }
+}
+
 /// The message for an unknown cluster name, which lists the existing clusters.
 fn no_such(name: &str, namespace: Option<&str>, others: &[Value]) -> String {
     let place = namespace.map_or_else(
@@ -127,13 +156,10 @@ fn no_such(name: &str, namespace: Option<&str>, others: &[Value]) -> String {
         .iter()
         .filter_map(|other| other["metadata"]["name"].as_str())
         .collect();
-    let more = names.len().saturating_sub(NAMED);
     let there = match names.as_slice() {
         [] if namespace.is_none() => "there is none at all".to_owned(),
         [] => "there is none; to list all namespaces: kubectl rivven status -A".to_owned(),
-        _ if more > 0 => format!("there are {} and {more} more", names[..NAMED].join(", ")),
-        [one] => format!("there is {one}"),
-        names => format!("there are {}", names.join(", ")),
+        names => existing(names),
     };
     format!("no RivvenCluster {name} in {place}; {there}")
 }

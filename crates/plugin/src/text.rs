@@ -1,6 +1,6 @@
 //! Terminal output: escaping of untrusted text, line wrapping, and tables.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::io::{IsTerminal, Write as _};
 
 use anstyle::Style;
@@ -82,6 +82,12 @@ pub fn complain(error: &str) {
     let _ = out.write_all(wrapped("kubectl rivven: ", &plain(error), width).as_bytes());
 }
 
+/// Whether this is a control character or a bidirectional override.
+pub fn controls_terminal(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Turns untrusted text into one line that is safe to print. Control characters and bidirectional
 /// overrides are shown as escape codes.
 pub fn plain(text: &str) -> String {
@@ -90,10 +96,7 @@ pub fn plain(text: &str) -> String {
         match c {
             '\n' | '\t' => plain.push(' '),
             '\r' => {}
-            '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-                plain.extend(c.escape_unicode());
-            }
-            c if c.is_control() => plain.extend(c.escape_unicode()),
+            c if controls_terminal(c) => plain.extend(c.escape_unicode()),
             c => plain.push(c),
         }
     }
@@ -251,8 +254,11 @@ pub fn age(since: Option<DateTime<Utc>>, now: DateTime<Utc>) -> String {
 }
 
 /// `1 topic`, `2 topics`.
-pub fn count(number: usize, one: &str) -> String {
-    format!("{number} {one}{}", if number == 1 { "" } else { "s" })
+pub fn count<N: Copy + Display + PartialEq + From<u8>>(number: N, one: &str) -> String {
+    format!(
+        "{number} {one}{}",
+        if number == N::from(1) { "" } else { "s" }
+    )
 }
 
 #[cfg(test)]

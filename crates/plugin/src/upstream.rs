@@ -1,6 +1,5 @@
 //! Requests to a broker's HTTP port, through the API server's port-forward.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -8,24 +7,19 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, ResourceExt};
 use rivven_operator::names;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use crate::brokers;
 use crate::server::{Error, Server};
+use crate::tls::Tls;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response. The dashboard's data for 10 000 topics take about 2 MiB.
 const MAX_BYTES: usize = 64 << 20;
-/// The annotation of a pod whose proxy terminates TLS.
-const TLS_PROXY: &str = "rivven.io/tls-proxy";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -34,7 +28,7 @@ pub struct Upstream {
     pods: Api<Pod>,
     pod: String,
     token: String,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
+    tls: Option<Tls>,
 }
 
 impl Upstream {
@@ -46,17 +40,7 @@ impl Upstream {
         let token = data
             .and_then(|mut data| String::from_utf8(data.remove(names::TOKEN_KEY)?.0).ok())
             .ok_or_else(|| Error::Usage(format!("Secret {secret} has no token")))?;
-        let tls = if serves_tls(&pod) {
-            let name = names::config_map(cluster);
-            let map = server.api::<ConfigMap>().get(&name).await?;
-            let host = names::host(cluster, &server.namespace, ordinal, "");
-            Some(
-                tls(&map, &host)
-                    .map_err(|error| Error::Usage(format!("ConfigMap {name}: {error}")))?,
-            )
-        } else {
-            None
-        };
+        let tls = Tls::of(server, cluster, &pod, None).await?;
         Ok(Self {
             pods: server.api(),
             pod: pod.name_any(),
@@ -84,9 +68,7 @@ impl Upstream {
             .take_stream(names::API_PORT)
             .ok_or("its port was not forwarded")?;
         match &self.tls {
-            Some((connector, name)) => {
-                send(connector.connect(name.clone(), stream).await?, request).await
-            }
+            Some(tls) => send(tls.start(stream).await?, request).await,
             None => send(stream, request).await,
         }
     }
@@ -107,41 +89,4 @@ async fn send(
         response = response.header(CONTENT_TYPE, kind);
     }
     Ok(response.body(body)?)
-}
-
-/// Reads the pod, not `spec.tls`, because a spec change may still wait for a maintenance window.
-fn serves_tls(pod: &Pod) -> bool {
-    pod.annotations().contains_key(names::CERTIFICATE_HASH)
-        || pod.annotations().contains_key(TLS_PROXY)
-}
-
-/// `host` lacks the cluster domain, which is a setting of the operator. The domain is read from the
-/// certificate that the operator has checked and published.
-fn tls(map: &ConfigMap, host: &str) -> Result<(TlsConnector, ServerName<'static>), Failure> {
-    let file = |key: &str| {
-        let text = map.data.as_ref().and_then(|data| data.get(key));
-        text.map(String::as_bytes)
-            .ok_or_else(|| format!("{key} is missing, but the broker still serves TLS"))
-    };
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(file(names::AUTHORITIES_KEY)?) {
-        roots.add(root?)?;
-    }
-    let certificate = CertificateDer::from_pem_slice(file(names::CERTIFICATE_KEY)?)?;
-    let certificate =
-        webpki::EndEntityCert::try_from(&certificate).map_err(|error| error.to_string())?;
-    let wildcard = format!("*{}", host.trim_start_matches(|c| c != '.'));
-    let domain = certificate
-        .valid_dns_names()
-        .find_map(|name| name.strip_prefix(host).or(name.strip_prefix(&wildcard)))
-        .ok_or_else(|| format!("the certificate is not for {host}"))?;
-    let config =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-    Ok((
-        Arc::new(config).into(),
-        format!("{host}{domain}").try_into()?,
-    ))
 }

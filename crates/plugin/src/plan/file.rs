@@ -1,36 +1,88 @@
 //! Reads the manifest that is passed to `plan`, and validates the names in it.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail};
 use serde_json::Value;
 
 use super::observe::Place;
 use crate::name;
 use crate::server::{Error, Server, Target, invalid};
 
-/// Every object of the file.
-pub fn read(file: &Path) -> Result<Vec<Value>, Error> {
-    let mut text = String::new();
-    let outcome = if file.as_os_str() == "-" {
-        std::io::stdin().read_to_string(&mut text).map(drop)
-    } else {
-        std::fs::read_to_string(file).map(|content| text = content)
-    };
-    let unusable =
-        |error: &dyn std::fmt::Display| Error::Usage(format!("{}: {error}", file.display()));
-    outcome.map_err(|error| unusable(&error))?;
-    // Omit the surrounding lines from the error: they may contain a Secret.
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple(&text).map_err(|error| unusable(error.without_snippet()))?;
+/// Every object in these files and folders.
+pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>> {
     let mut objects = Vec::new();
-    for mut document in documents {
-        match document["items"].take() {
-            Value::Array(items) if document["kind"] == "List" => objects.extend(items),
-            _ => objects.push(document),
+    for path in paths {
+        for file in files(path).with_context(|| path.display().to_string())? {
+            let parsed = content(&file).and_then(|bytes| parse(&bytes));
+            objects.extend(parsed.with_context(|| file.display().to_string())?);
         }
     }
     Ok(objects)
+}
+
+/// The manifests of a folder, or the path itself.
+fn files(path: &Path) -> Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    for entry in path.read_dir()? {
+        let file = entry?.path();
+        let extension = file.extension().and_then(|it| it.to_str());
+        if file.is_file() && matches!(extension, Some("yaml" | "yml" | "json")) {
+            files.push(file);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn content(file: &Path) -> Result<Vec<u8>> {
+    if file.as_os_str() != "-" {
+        return Ok(std::fs::read(file)?);
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Parses as kubectl does: in the encoding of the byte order mark, as a stream of JSON or else as YAML 1.1.
+fn parse(bytes: &[u8]) -> Result<Vec<Value>> {
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+    let json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text)
+        .into_iter()
+        .collect();
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+    };
+    let documents = json.or_else(|_| {
+        serde_saphyr::from_multiple_with_options(&text, options)
+            // Omit the surrounding lines from the error: they may contain a Secret.
+            .map_err(|error| anyhow!("{}", error.without_snippet()))
+    })?;
+    let mut objects = Vec::new();
+    for (number, document) in (1..).zip(documents) {
+        flatten(document, &mut objects).with_context(|| format!("document {number}"))?;
+    }
+    Ok(objects)
+}
+
+/// Adds an object, or the items of a list of any kind.
+fn flatten(mut document: Value, objects: &mut Vec<Value>) -> Result<()> {
+    if let Some(Value::Array(items)) = document.get_mut("items") {
+        return items.drain(..).try_for_each(|item| flatten(item, objects));
+    }
+    match document {
+        Value::Object(_) => objects.push(document),
+        Value::Null => {}
+        _ => bail!(
+            "expected a Kubernetes object with kind and metadata, not a list, a patch or plain text"
+        ),
+    }
+    Ok(())
 }
 
 /// Returns the namespace and name of the file's cluster. Validates them, because no API server has.
@@ -81,5 +133,60 @@ fn check_references(path: &str, value: &Value) -> Result<(), Error> {
             )))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_form_that_kubectl_reads_gives_the_same_objects() {
+        let yaml = "mode: 0440\r\n---\r\n---\r\nmode: 288\r\n";
+        let utf_16 = |bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            format!("\u{feff}{yaml}")
+                .encode_utf16()
+                .flat_map(bytes)
+                .collect()
+        };
+        for file in [
+            yaml.as_bytes(),
+            &utf_16(u16::to_le_bytes),
+            &utf_16(u16::to_be_bytes),
+            &[b"# Latin-1: \xe4\n", yaml.as_bytes()].concat(),
+            format!("mode: 1\n{yaml}").as_bytes(),
+            br#"{"mode": 288} {"mode": 288}"#,
+            b"kind: RivvenClusterList\nitems: [{mode: 288}, {items: [{mode: 288}]}]",
+        ] {
+            assert_eq!(parse(file).unwrap(), vec![json!({ "mode": 288 }); 2]);
+        }
+    }
+
+    #[test]
+    fn a_document_that_is_no_object_is_named_but_not_quoted() {
+        for document in ["- op: sesame", "sesame", "7", "items: [sesame]"] {
+            let error = parse(format!("kind: A\n---\n{document}").as_bytes()).unwrap_err();
+            let error = format!("{error:#}");
+            assert!(
+                error.starts_with("document 2: ") && !error.contains("sesame"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_manifests_of_a_folder_are_read() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("b.yml", "kind: B"),
+            ("a.yaml", "kind: A"),
+            ("README.md", "text"),
+        ] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let objects = read(&[folder.path().to_owned()]).unwrap();
+        assert_eq!(objects, [json!({ "kind": "A" }), json!({ "kind": "B" })]);
     }
 }

@@ -35,9 +35,9 @@ const STRONG: Style = Style::new().bold();
 /// What to look at.
 #[derive(Clone, Debug, Args)]
 pub struct PlanArgs {
-    /// The changed RivvenCluster; `-` is the standard input.
-    #[arg(short, long, value_name = "FILE")]
-    filename: PathBuf,
+    /// A file or folder; `-` is the standard input.
+    #[arg(short, long, value_name = "FILE", required = true)]
+    filename: Vec<PathBuf>,
 }
 
 /// The predicted outcome of one change.
@@ -54,9 +54,14 @@ pub async fn run(args: &PlanArgs, target: &Target) -> Result<ExitCode, Error> {
         .into_iter()
         .partition(|object| object["kind"] == "RivvenCluster");
     if clusters.is_empty() {
+        let paths: Vec<_> = args
+            .filename
+            .iter()
+            .map(|path| path.to_string_lossy())
+            .collect();
         return Err(Error::Usage(format!(
             "{}: there is no RivvenCluster in it",
-            args.filename.display()
+            paths.join(", ")
         )));
     }
     let server = Server::connect(target).await?;

@@ -1,7 +1,6 @@
 //! `kubectl rivven rehearse`: restores a backup into a temporary cluster, and compares its records
 //! with those of the live one.
 
-mod interrupt;
 mod objects;
 mod temporary;
 
@@ -19,6 +18,7 @@ use rivven_operator::broker::capabilities::without_restore;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use crate::interrupt;
 use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;

@@ -50,7 +50,7 @@ fn broker(tls: Option<Arc<ServerConfig>>) -> (Sim, Terminal, Receiver<String>) {
     }));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let terminal = Terminal::at(&sim);
-    terminal.forward_to(listener.local_addr().unwrap());
+    terminal.forward_to("rivven-x-0", listener.local_addr().unwrap());
     let (sender, requests) = channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {

@@ -28,3 +28,4 @@ mod report;
 mod requests;
 mod sources;
 mod status;
+mod topics;

@@ -7,7 +7,6 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kube::client::Body;
-use rivven_operator::names::API_PORT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
@@ -25,17 +24,25 @@ pub fn accept(request: Request<Incoming>, to: SocketAddr) -> Response<Body> {
 }
 
 async fn relay(request: Request<Incoming>, to: SocketAddr) -> Option<()> {
+    let port: u16 = request
+        .uri()
+        .query()?
+        .rsplit_once("ports=")?
+        .1
+        .parse()
+        .ok()?;
     let stream = TokioIo::new(hyper::upgrade::on(request).await.ok()?);
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
     let frame = |channel: u8, data: &[u8]| Message::binary([&[channel], data].concat());
     // The channels for data and for errors each begin with the port.
     for channel in [0, 1] {
         socket
-            .send(frame(channel, &API_PORT.to_le_bytes()))
+            .send(frame(channel, &port.to_le_bytes()))
             .await
             .ok()?;
     }
     let mut pod = TcpStream::connect(to).await.ok()?;
+    pod.set_nodelay(true).ok()?;
     let mut buffer = vec![0; 4096];
     loop {
         tokio::select! {

@@ -15,7 +15,7 @@ use std::io::{BufRead, BufReader, Read, Write, read_to_string};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -48,8 +48,8 @@ pub struct Terminal {
     home: TempDir,
     /// The address of the simulated API server.
     pub server: SocketAddr,
-    /// The target of port-forwards.
-    forwarded: Arc<OnceLock<SocketAddr>>,
+    /// The targets of port-forwards, by pod.
+    forwarded: Arc<Mutex<BTreeMap<String, SocketAddr>>>,
     /// Container logs by `POD` or `POD/CONTAINER`, because the simulated API server has none.
     logs: Logs,
     /// The path prefixes that this user may not read.
@@ -139,7 +139,7 @@ impl Terminal {
             Arc::<Mutex<Vec<String>>>::default(),
         );
         let (logged, closed) = (logs.clone(), forbidden.clone());
-        let forwarded = Arc::<OnceLock<SocketAddr>>::default();
+        let forwarded = Arc::<Mutex<BTreeMap<String, SocketAddr>>>::default();
         let target = forwarded.clone();
         let (running, mut dropped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
@@ -157,6 +157,7 @@ impl Terminal {
                         _ = &mut dropped => return,
                     };
                     let (client, logged, closed) = (client.clone(), logged.clone(), closed.clone());
+                    stream.set_nodelay(true).unwrap();
                     let target = target.clone();
                     let answer = service_fn(move |request: http::Request<Incoming>| {
                         let client = client.clone();
@@ -168,7 +169,8 @@ impl Terminal {
                         let container = query.find_map(|pair| pair.strip_prefix("container=")).unwrap_or_default();
                         let read = |log: &str| logged.lock().unwrap().get(log).cloned();
                         let log = log.map(|log| read(&format!("{log}/{container}")).or(read(&log)).unwrap_or_default());
-                        let target = target.get().copied().filter(|_| path.ends_with("/portforward"));
+                        let pod = path.strip_suffix("/portforward").and_then(|path| path.rsplit('/').next());
+                        let target = pod.and_then(|pod| target.lock().unwrap().get(pod).copied());
                         let is_closed = closed.lock().unwrap().iter().any(|closed| path.starts_with(closed));
                         async move {
                             if is_closed {
@@ -262,9 +264,12 @@ impl Terminal {
         command
     }
 
-    /// Port-forwards lead to this address from now on.
-    pub fn forward_to(&self, address: SocketAddr) {
-        self.forwarded.set(address).unwrap();
+    /// Port-forwards to a pod lead to this address from now on.
+    pub fn forward_to(&self, pod: &str, address: SocketAddr) {
+        self.forwarded
+            .lock()
+            .unwrap()
+            .insert(pod.to_owned(), address);
     }
 
     /// Starts the plugin in the background.

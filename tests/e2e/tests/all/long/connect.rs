@@ -15,7 +15,7 @@ use rivven_operator::api::{Phase, RivvenConnect, RivvenConnectStatus};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use crate::long::http_server;
+use crate::http_server;
 
 fn is_ready(status: &RivvenConnectStatus) -> bool {
     status.phase == Some(Phase::Ready)

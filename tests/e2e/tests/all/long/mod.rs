@@ -7,7 +7,6 @@ mod connect;
 mod daily;
 mod first_manifest;
 mod formation;
-mod http_server;
 mod installation;
 mod killed;
 mod login;

@@ -12,8 +12,8 @@ use serde_json::{Value, from_value, json};
 
 use super::store::Store;
 use super::{CONNECT, Installation};
+use crate::http_server;
 use crate::long::certificates::issuer;
-use crate::long::http_server;
 use crate::long::nodes::outage::DELAY;
 use crate::long::nodes::producer::Producer;
 use crate::long::nodes::{self, Volumes};

@@ -23,7 +23,7 @@ use rivven_test_support::seed::seed;
 use self::faults::Fault;
 use self::store::Store;
 
-use crate::long::http_server::Requests;
+use crate::http_server::Requests;
 use crate::long::nodes::Volumes;
 use crate::long::nodes::producer::Producer;
 use crate::long::soak::client::Client;

@@ -1,0 +1,139 @@
+//! Finds the cluster and the credentials that the flags name.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::ListParams;
+use rivven_broker_client::Login;
+use rivven_operator::api::RivvenUser;
+use rivven_operator::names;
+use serde_json::Value;
+
+use crate::server::{Error, Server, Target, existing, invalid, name_of};
+use crate::tls::Identity;
+use crate::{name, text};
+
+/// Which cluster, and as whom.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Access")]
+pub struct AccessArgs {
+    /// The RivvenCluster, if the namespace has several.
+    #[arg(long, value_name = "NAME", value_parser = name::object)]
+    cluster: Option<String>,
+    /// Log in as this RivvenUser: NAME or NAMESPACE/NAME.
+    #[arg(short, long, value_name = "NAME")]
+    user: Option<String>,
+    /// Your certificate, if the cluster requires one.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// The key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+}
+
+/// A cluster, and the caller's credentials for it.
+pub struct Access {
+    pub server: Server,
+    pub cluster: Value,
+    pub login: Option<Login>,
+    pub identity: Option<Identity>,
+}
+
+impl Access {
+    pub async fn find(args: &AccessArgs, target: &Target) -> Result<Self> {
+        let server = Server::connect(target).await?;
+        let clusters = server
+            .clusters(Some(&server.namespace), args.cluster.as_deref())
+            .await?;
+        let cluster = match clusters.as_slice() {
+            [] => bail!(text::no_cluster(Some(&server.namespace))),
+            [only] => only.clone(),
+            several => {
+                let names: Vec<_> = several.iter().map(name_of).collect();
+                bail!("name a cluster with --cluster; {}", existing(&names))
+            }
+        };
+        let identity = match (&args.tls_cert, &args.tls_key) {
+            (Some(certificate), Some(key)) => Some(Identity::read(certificate, key)?),
+            _ => None,
+        };
+        let mut access = Self {
+            server,
+            cluster,
+            login: None,
+            identity,
+        };
+        if let Some(user) = &args.user {
+            access.login = Some(access.read_login(user).await?);
+        }
+        Ok(access)
+    }
+
+    pub fn cluster_name(&self) -> &str {
+        name_of(&self.cluster)
+    }
+
+    /// Whether the `clusterRef` of an object names the cluster.
+    pub fn is_cluster_of(&self, object: &Value) -> bool {
+        let reference = &object["spec"]["clusterRef"];
+        let namespace = reference
+            .get("namespace")
+            .unwrap_or(&object["metadata"]["namespace"]);
+        reference["name"] == self.cluster_name() && *namespace == self.server.namespace
+    }
+
+    /// The cluster's users in a namespace.
+    pub async fn users(&self, namespace: &str) -> Result<Vec<Value>, Error> {
+        let mut users = self
+            .server
+            .list::<RivvenUser>(Some(namespace), &ListParams::default())
+            .await?;
+        users.retain(|user| self.is_cluster_of(user));
+        Ok(users)
+    }
+
+    async fn read_login(&self, user: &str) -> Result<Login> {
+        let (namespace, name) = user
+            .split_once('/')
+            .unwrap_or((&self.server.namespace, user));
+        name::label(namespace).map_err(|why| invalid("namespace", namespace, &why))?;
+        let users = self.users(namespace).await?;
+        let Some(user) = users.iter().find(|user| name_of(user) == name) else {
+            let names: Vec<_> = users.iter().map(name_of).collect();
+            bail!(
+                "{} has no RivvenUser {name} in namespace {namespace}; {}",
+                self.cluster_name(),
+                existing(&names)
+            );
+        };
+        let not_ready = || {
+            format!(
+                "{name} has no password yet; see: kubectl -n {namespace} describe rivvenuser {name}"
+            )
+        };
+        let secret = user["status"]["secretName"]
+            .as_str()
+            .with_context(not_ready)?;
+        let secrets = kube::Api::<Secret>::namespaced(self.server.client.clone(), namespace);
+        let data = secrets
+            .get(secret)
+            .await
+            .map_err(Error::from)?
+            .data
+            .unwrap_or_default();
+        let text = |key| {
+            let text = data
+                .get(key)
+                .and_then(|bytes| str::from_utf8(&bytes.0).ok());
+            text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+                .with_context(not_ready)
+        };
+        Ok(Login::with_password(
+            text(names::USERNAME_KEY)?,
+            text(names::PASSWORD_KEY)?,
+            format!("Secret {secret}"),
+        ))
+    }
+}

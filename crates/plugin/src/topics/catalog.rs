@@ -1,0 +1,140 @@
+//! Looks up topics and groups. The error for an unknown name lists the existing ones.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use anyhow::{Result, anyhow, bail};
+use rivven_broker_client::{Class, Denied, Partition, Refused, UNEXPECTED};
+use rivven_fsm::cluster::canary;
+use rivven_protocol::{Request, Response};
+
+use super::tunnel::Broker;
+use crate::server::existing;
+
+/// The committed offsets of a group, by topic and partition.
+pub type Offsets = BTreeMap<String, BTreeMap<u32, u64>>;
+
+/// Where a group stands in one partition.
+pub struct Standing {
+    pub partition: Partition,
+    pub committed: Option<u64>,
+    pub bounds: Range<u64>,
+}
+
+impl Standing {
+    /// The offset at which the group continues.
+    pub fn next(&self) -> u64 {
+        self.committed.unwrap_or_default().max(self.bounds.start)
+    }
+}
+
+/// All partitions of a topic, or `only` one. The list is never empty.
+pub async fn partitions(
+    broker: &mut Broker,
+    topic: &str,
+    only: Option<u32>,
+) -> Result<Vec<Partition>> {
+    let count = match broker.partitions(topic).await {
+        Ok(count) if count > 0 => count,
+        // The proxy does not tell whether a topic exists to a user without a right on it.
+        Err(error)
+            if !(error.is::<Denied>()
+                || Refused::is(&error, Class::NotFound)
+                || Refused::is(&error, Class::Invalid)) =>
+        {
+            return Err(error);
+        }
+        _ => {
+            let mut topics = broker.topics().await?;
+            topics.retain(|topic| !canary::is_reserved(topic));
+            return Err(unknown(broker, "topic", topic, topics));
+        }
+    };
+    let indexes = match only {
+        Some(index) if index >= count => bail!(
+            "{topic} has no partition {index}; its last one is {}",
+            count - 1
+        ),
+        Some(index) => index..index + 1,
+        None => 0..count,
+    };
+    Ok(indexes
+        .map(|index| Partition {
+            topic: topic.to_owned(),
+            index,
+        })
+        .collect())
+}
+
+/// The offsets of a partition. An open transaction can put the end before the first record that is kept.
+pub async fn bounds(broker: &mut Broker, partition: &Partition) -> Result<Range<u64>> {
+    let bounds = broker.bounds(partition).await?;
+    Ok(bounds.start.min(bounds.end)..bounds.end)
+}
+
+/// The groups that have committed an offset, or `only` one of them.
+pub async fn groups(broker: &mut Broker, only: Option<&str>) -> Result<Vec<String>> {
+    let Response::Groups { mut groups } = broker.request(None, Request::ListGroups).await? else {
+        bail!(UNEXPECTED)
+    };
+    groups.sort();
+    match only {
+        Some(name) if groups.iter().any(|group| group == name) => Ok(vec![name.to_owned()]),
+        Some(name) => Err(unknown(broker, "group", name, groups)),
+        None => Ok(groups),
+    }
+}
+
+pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Offsets> {
+    let request = Request::DescribeGroup {
+        consumer_group: group.to_owned(),
+    };
+    let Response::GroupDescription { offsets, .. } = broker.request(None, request).await? else {
+        bail!(UNEXPECTED)
+    };
+    Ok(offsets
+        .into_iter()
+        .map(|(topic, offsets)| (topic, offsets.into_iter().collect()))
+        .collect())
+}
+
+/// Every partition of the topics in `offsets`. The broker keeps the offsets of deleted topics, which are left out.
+pub async fn standings(broker: &mut Broker, offsets: &Offsets) -> Result<Vec<Standing>> {
+    let topics = broker.topics().await?;
+    let mut standings = Vec::new();
+    for (topic, offsets) in offsets.iter().filter(|(topic, _)| topics.contains(topic)) {
+        for partition in partitions(broker, topic, None).await? {
+            standings.push(Standing {
+                committed: offsets.get(&partition.index).copied(),
+                bounds: bounds(broker, &partition).await?,
+                partition,
+            });
+        }
+    }
+    Ok(standings)
+}
+
+fn unknown(broker: &Broker, kind: &str, name: &str, mut others: Vec<String>) -> anyhow::Error {
+    // A long list is cut, so the names that begin alike come first.
+    others.sort_by_key(|other| {
+        Reverse(
+            other
+                .bytes()
+                .zip(name.bytes())
+                .take_while(|(a, b)| a == b)
+                .count(),
+        )
+    });
+    let access = &broker.transport.access;
+    let scope = if access.login.is_some() || access.identity.is_some() {
+        " on which this user has a right"
+    } else {
+        ""
+    };
+    anyhow!(
+        "{} has no {kind} {name}{scope}; {}",
+        access.cluster_name(),
+        existing(&others)
+    )
+}

@@ -1,0 +1,211 @@
+//! Carries requests to the brokers' client port through the API server, without opening a local port.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use http::StatusCode;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use kube::client::UpgradeConnectionError::ProtocolSwitch;
+use rivven_broker_client::{Class, Client, Connection, Denied, Partition, Transport};
+use rivven_operator::names::{self, CLIENT_PORT};
+use rivven_protocol::{Request, Response};
+use tokio::time::timeout;
+
+use super::access::{Access, AccessArgs};
+use crate::brokers;
+use crate::server::{Error, Target, existing, name_of};
+use crate::tls::Tls;
+
+/// The broker syncs each record of a batch, and a search by time reads whole segments.
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// The name of sinks, which every released proxy knows. It grants no right. For this name a partition ends
+/// before an open transaction; otherwise a reader would pass the records that are held back as a gap.
+const CLIENT_ID: &str = "rivven-worker";
+
+pub type Broker = Client<Tunnel>;
+
+/// A request got no answer, so it may have been executed, and a later one may succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unavailable(String);
+
+pub struct Tunnel {
+    pub access: Access,
+    /// The open connections, by the ordinal of their broker.
+    connections: HashMap<u32, Connection>,
+    leaders: HashMap<Partition, u32>,
+    /// The broker that gets a request unless a leader is known.
+    first: u32,
+}
+
+/// Connects to a broker of the cluster, and logs in.
+pub async fn connect(args: &AccessArgs, target: &Target) -> Result<Broker> {
+    let access = Access::find(args, target).await?;
+    let cluster = access.cluster_name();
+    let pods = brokers::pods(
+        &access.server,
+        Some(&access.server.namespace),
+        Some(cluster),
+    )
+    .await?;
+    let ready = pods.iter().find(|pod| is_ready(pod));
+    let first = ready
+        .and_then(|pod| names::ordinal(cluster, &pod.name_any()))
+        .unwrap_or_default();
+    let connections = [(first, open(&access, first).await?)].into();
+    Ok(Client::new(Tunnel {
+        access,
+        connections,
+        leaders: HashMap::new(),
+        first,
+    }))
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+}
+
+impl Transport for Tunnel {
+    const READS_COMMITTED: bool = true;
+
+    async fn send(&mut self, partition: Option<&Partition>, request: &Request) -> Result<Response> {
+        let leader = partition.and_then(|it| self.leaders.get(it).copied());
+        let response = self.send_to(leader.unwrap_or(self.first), request).await?;
+        match (&response, partition) {
+            (Response::Error { message }, Some(partition))
+                if Class::of(message) == Class::NotLeader =>
+            {
+                let leader = self.find_leader(partition).await?;
+                self.leaders.insert(partition.clone(), leader);
+                self.send_to(leader, request).await
+            }
+            (Response::Error { message }, _) if message.starts_with("AUTHENTICATION_REQUIRED") => {
+                let users = self.access.users(&self.access.server.namespace).await?;
+                let names: Vec<_> = users.iter().map(name_of).collect();
+                bail!(
+                    "{} requires a login: name a RivvenUser with --user; {}",
+                    self.access.cluster_name(),
+                    existing(&names)
+                )
+            }
+            _ => Ok(response),
+        }
+    }
+}
+
+impl Tunnel {
+    async fn find_leader(&mut self, partition: &Partition) -> Result<u32> {
+        let request = Request::GetClusterMetadata {
+            topics: vec![partition.topic.clone()],
+        };
+        let topics = match self.send_to(self.first, &request).await? {
+            Response::ClusterMetadata { topics, .. } => topics,
+            _ => Vec::new(),
+        };
+        let cluster = self.access.cluster_name();
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        partitions
+            .find(|it| it.partition == partition.index)
+            .and_then(|it| names::ordinal(cluster, it.leader.as_ref()?))
+            .with_context(|| {
+                Unavailable(format!(
+                    "{partition} has no leader; see: kubectl rivven status {cluster}"
+                ))
+            })
+    }
+
+    async fn send_to(&mut self, ordinal: u32, request: &Request) -> Result<Response> {
+        // Brokers close idle connections. A second request must neither repeat records, nor block
+        // producers again, nor hide a restart that has lost the previous commits.
+        let may_repeat = self.connections.contains_key(&ordinal)
+            && !matches!(
+                request,
+                Request::PublishBatch { .. }
+                    | Request::GetOffsetForTimestamp { .. }
+                    | Request::CommitOffset { .. }
+            );
+        let response = match self.exchange(ordinal, request).await {
+            Err(_) if may_repeat => self.exchange(ordinal, request).await,
+            response => response,
+        };
+        response.map_err(|error| {
+            self.leaders.clear();
+            if error.is::<Denied>() {
+                error
+            } else {
+                Unavailable(format!("{error:#}")).into()
+            }
+        })
+    }
+
+    async fn exchange(&mut self, ordinal: u32, request: &Request) -> Result<Response> {
+        let mut connection = match self.connections.remove(&ordinal) {
+            Some(connection) => connection,
+            None => Box::pin(open(&self.access, ordinal)).await?,
+        };
+        let response = connection.exchange(request, TIMEOUT).await;
+        let response = response.map_err(|error| explained(&self.access, ordinal, &error))?;
+        self.connections.insert(ordinal, connection);
+        Ok(response)
+    }
+}
+
+async fn open(access: &Access, ordinal: u32) -> Result<Connection> {
+    let server = &access.server;
+    let pod = brokers::pod(server, access.cluster_name(), ordinal).await?;
+    let tls = Tls::of(server, access.cluster_name(), &pod, access.identity.clone()).await?;
+    let handshake = async {
+        let forwarder = server
+            .api::<Pod>()
+            .portforward(&pod.name_any(), &[CLIENT_PORT])
+            .await;
+        let stream = forwarder
+            .map_err(Error::from)?
+            .take_stream(CLIENT_PORT)
+            .context("its port was not forwarded")?;
+        match tls {
+            Some(tls) => Connection::through(tls.start(stream).await?, CLIENT_ID, TIMEOUT).await,
+            None => Connection::through(stream, CLIENT_ID, TIMEOUT).await,
+        }
+    };
+    let mut connection = timeout(TIMEOUT, Box::pin(handshake))
+        .await
+        .unwrap_or_else(|_| Err(anyhow!("timed out")))
+        .map_err(|error| explained(access, ordinal, &error))?;
+    if let Some(login) = &access.login {
+        login.log_in(&mut connection, TIMEOUT).await?;
+    }
+    Ok(connection)
+}
+
+/// Adds what to do to the failure of a connection.
+fn explained(access: &Access, ordinal: u32, error: &anyhow::Error) -> anyhow::Error {
+    let cluster = access.cluster_name();
+    let pod = names::pod(cluster, ordinal);
+    let is_forbidden = match error.downcast_ref() {
+        Some(Error::Kubernetes(kube::Error::UpgradeConnection(ProtocolSwitch(code)))) => {
+            *code == StatusCode::FORBIDDEN
+        }
+        Some(Error::Kubernetes(kube::Error::Api(status))) => status.code == 403,
+        _ => false,
+    };
+    if is_forbidden {
+        anyhow!(
+            "you may not forward the ports of pod {pod}: ask for get and create on pods/portforward"
+        )
+    } else if access.cluster["spec"]["tls"]["clientCaSecretName"].is_string() {
+        anyhow!(
+            "the connection to pod {pod} failed ({error:#}). It requires a certificate of its clients' CA in --tls-cert and --tls-key; otherwise see: kubectl rivven status {cluster}"
+        )
+    } else {
+        anyhow!(
+            "the connection to pod {pod} failed ({error:#}); see: kubectl rivven status {cluster}"
+        )
+    }
+}

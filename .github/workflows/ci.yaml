@@ -63,6 +63,19 @@ jobs:
           persist-credentials: false
       - run: cargo check --locked --package kubectl-rivven --package rivven-backup --package rivven-worker
 
+  # Nobody has run these on macOS yet, so a failure blocks nothing.
+  macos-tests:
+    runs-on: macos-15
+    continue-on-error: true
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - run: cargo build --locked
+      - run: cargo xtask demo
+      - run: cargo test --locked --no-fail-fast
+
   programs:
     if: github.ref_type == 'tag'
     strategy:

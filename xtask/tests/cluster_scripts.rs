@@ -1,5 +1,6 @@
 //! Tests the parts of the local Kubernetes' scripts that run without a cluster.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
 use std::fs;

@@ -64,7 +64,10 @@ impl Wire {
         // The released broker writes length and body separately and without TCP_NODELAY, so the body
         // waits for this side's ACK of the length, which would be delayed by 40 ms.
         let response = exchange(&mut self.stream, request, |stream| {
+            #[cfg(target_os = "linux")]
             let _ = stream.tcp().set_quickack(true);
+            #[cfg(not(target_os = "linux"))]
+            let _ = stream.tcp();
         });
         let response = timeout(limit, response).await;
         Ok(response.with_context(|| format!("no answer within {limit:?}"))??)

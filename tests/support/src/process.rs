@@ -1,6 +1,6 @@
 //! Finds, starts and waits for programs.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -24,8 +24,11 @@ pub fn program(variable: &str, path: &str) -> PathBuf {
     program
 }
 
-/// A loopback address of this process, so that two test runs do not meet.
+/// A loopback address of this process, so that two test runs do not meet. Only Linux has more than one.
 pub fn host() -> Ipv4Addr {
+    if !cfg!(target_os = "linux") {
+        return Ipv4Addr::LOCALHOST;
+    }
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, high + 1, middle, low)
 }
@@ -35,8 +38,13 @@ pub fn address() -> SocketAddr {
     static PORT: AtomicU16 = AtomicU16::new(21_000);
     loop {
         let port = PORT.fetch_add(1, Ordering::Relaxed);
-        // Probed on another address, because a fork in another thread keeps the probe open a while.
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+        // The address itself is not bound, because a fork in another thread keeps the probe open a while.
+        let is_free = if host() == Ipv4Addr::LOCALHOST {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err()
+        } else {
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+        };
+        if is_free {
             return (host(), port).into();
         }
     }

@@ -1,5 +1,7 @@
 //! Without a fault, a change is reported in its own phase, and Ready only when it is complete.
 
+mod tour;
+
 use serde_json::{Value, json};
 
 use crate::support::broker::Fleet;

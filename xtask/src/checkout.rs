@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Result;
 
 use crate::linking::{STATIC, TARGET, statically};
-use crate::progress::step;
+use crate::progress::{note, step};
 use crate::shell::{Run, program};
 use crate::{images, paths, tools};
 
@@ -37,12 +37,14 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
     if xtask_preflight::prebuilt_programs().is_some() {
         return Ok(());
     }
-    step(&format!("building {}", names.join(", ")), || {
+    let warnings = step(&format!("building {}", names.join(", ")), || {
         // There are no examples, but the flag enables the features that the tests enable.
         let build = cargo("build").arg("--examples");
         let build = build.args(names.iter().flat_map(|name| ["--bin", name]));
-        build.followed().map(|warnings| eprint!("{warnings}"))
-    })
+        build.followed()
+    })?;
+    warnings.lines().for_each(note);
+    Ok(())
 }
 
 /// The folder in which [`build`] puts programs.

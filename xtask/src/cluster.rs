@@ -228,20 +228,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends a signal to the first container of a pod.
-    pub(crate) fn kill(self, pod: &str, signal: &str) -> Result<()> {
-        let id = self.kubectl().args([
-            "get",
-            "pod",
-            pod,
-            "-o",
-            "jsonpath={.status.containerStatuses[0].containerID}",
-        ]);
-        self.script("kill.sh")?
-            .args([id.read()?.trim(), signal])
-            .quiet()
-    }
-
     /// Starts the volume provisioner, which runs beside the cluster until `down`.
     fn start_volumes(self) -> Result<()> {
         let log = fs::File::create(self.state().join("log/volumes.log"))?;

@@ -1,92 +1,159 @@
-//! The demo: starts Kubernetes on a bare machine, installs the operator's chart, and runs the
-//! README's quick start. Then a three-broker cluster goes through every status phase under write load.
-//! A machine that allows no containers gets the shorter demo in [`without_root`].
+//! The demo: starts the most real Kubernetes that this machine allows, and shows the [`tour`] on it.
 
-mod first_record;
 mod kubectl;
-mod phases;
-mod without_root;
+mod pipeline;
+mod pods;
+mod tour;
+mod watch;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Result, bail, ensure};
-use clap::ValueEnum;
-use xtask_preflight::Task;
+use anyhow::{Result, ensure};
+use xtask_preflight::{Task, first_problem};
 
-use self::first_record::{PROXY, TRIMMER, one_broker};
-use self::kubectl::{CLUSTER, apply};
-use crate::progress::step;
-use crate::shell::{in_the_background, propagate_panic};
-use crate::{changes, checkout, debian, images, paths, quick_start, tools};
+use self::kubectl::CLUSTER;
+pub(crate) use self::pods::Pods;
+use self::tour::{FLOW, SAMPLE, Tour};
+use crate::processes::Servers;
+use crate::progress::{self, step};
+use crate::shell::both;
+use crate::{changes, checkout, debian, images, paths, tools};
 
-const PIPELINE: &str = "deploy/samples/pipeline.yaml";
+/// The only programs besides the operator that the first record needs. The others are built after it.
+const SIDECARS: [&str; 2] = ["rivven-wal-trimmer", "rivven-proxy"];
 
-#[derive(Clone, Copy, PartialEq, ValueEnum)]
-pub(crate) enum Pods {
-    /// With a real kubelet. That needs root and x86-64 Debian.
-    Containers,
-    /// As processes of the current user, on any Linux.
-    Processes,
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// After the first record, runs the pipeline from PostgreSQL through a topic to S3 instead.
+    #[arg(long)]
+    pipeline: bool,
+    /// How pods run. By default in containers, if this machine allows that.
+    #[arg(long, value_enum)]
+    pods: Option<Pods>,
+    /// Runs the operator on a model of Kubernetes, as on a machine where no real one can run.
+    #[arg(long, conflicts_with_all = ["pipeline", "pods"])]
+    model: bool,
 }
 
-pub(crate) fn run(with_pipeline: bool, pods: Option<Pods>) -> Result<()> {
-    let obstacle = match pods {
-        Some(Pods::Processes) => Some("--pods asks for that.".to_owned()),
-        None if !with_pipeline => xtask_preflight::first_problem(Task::Demo),
-        _ => None,
-    };
-    let Some(obstacle) = obstacle else {
-        println!(
-            "Pods run in containers, on a real Kubernetes. Only its storage driver is simulated."
-        );
-        let packages = if with_pipeline {
+pub(crate) fn run(options: &Options) -> Result<()> {
+    progress::show_in_place();
+    match options.pods {
+        _ if options.model => on_model("--model asks for that."),
+        Some(Pods::Processes) => as_processes(options, "--pods asks for that."),
+        None if !options.pipeline => match (
+            first_problem(Task::Demo),
+            first_problem(Task::DemoWithoutRoot),
+        ) {
+            (None, _) => in_containers(options),
+            (Some(obstacle), None) => as_processes(options, &obstacle),
+            (Some(_), Some(obstacle)) => on_model(&obstacle),
+        },
+        _ => in_containers(options),
+    }
+}
+
+fn in_containers(options: &Options) -> Result<()> {
+    println!("Pods run in containers, on a real Kubernetes. Only its storage driver is simulated.");
+    changes::announce(
+        CLUSTER,
+        if options.pipeline {
             debian::FOR_PIPELINES
         } else {
             &[]
-        };
-        changes::announce(CLUSTER, packages)?;
-        return in_containers(with_pipeline);
-    };
-    ensure!(!with_pipeline, "--pipeline needs --pods containers");
-    println!(
-        "Pods run as processes, so scheduler, kubelet, network and volumes are simulated, and Helm and the operator's permissions are left out: {obstacle}"
-    );
-    without_root::run()
-}
-
-fn in_containers(with_pipeline: bool) -> Result<()> {
+        },
+    )?;
     let began = Instant::now();
     let operator = checkout::path("rivven-operator");
     if CLUSTER.is_up() {
         // The workers of an earlier demo need the whole image.
         CLUSTER.up()?;
     } else {
-        CLUSTER.up_without_operator(&["rivven-operator", TRIMMER, PROXY])?;
-        CLUSTER.load_operator_with(&operator, &[TRIMMER, PROXY])?;
+        CLUSTER.up_without_operator(&[&["rivven-operator"][..], &SIDECARS].concat())?;
+        CLUSTER.load_operator_with(&operator, &SIDECARS)?;
     }
-    // The other programs compile while the first broker starts.
-    let for_phases: &[&str] = if with_pipeline {
-        &[]
-    } else {
-        &["rivvend", "load"]
-    };
-    let others = [&images::BESIDE_OPERATOR[..], for_phases].concat();
-    let built = in_the_background(move || checkout::build(&others));
-    let shown = || {
+    let show = || {
         install()?;
-        one_broker(began, exchange)?;
-        propagate_panic(built.join())?;
+        let tour = Tour::first_record(Pods::Containers, began)?;
+        checkout::build(&images::BESIDE_OPERATOR)?;
         CLUSTER.load_operator(&operator)?;
-        if with_pipeline {
-            return pipeline();
+        if options.pipeline {
+            return pipeline::run();
         }
-        quick_start::FLOW.run(CLUSTER)?;
-        phases::run()
+        checkout::build(&["rivvend", "load"])?;
+        CLUSTER.load(
+            &images::test_broker(),
+            &[(&checkout::path("rivvend"), "/app")],
+        )?;
+        CLUSTER.load(
+            &images::load_generator(),
+            &[(&checkout::path("load"), "/load")],
+        )?;
+        tour.finish()
     };
-    shown().inspect_err(|_| diagnose())?;
+    show().inspect_err(|_| Pods::Containers.diagnose())?;
+    print_next_steps()
+}
 
+fn as_processes(options: &Options, why: &str) -> Result<()> {
+    ensure!(!options.pipeline, "--pipeline needs --pods containers");
     println!(
-        "\nThe cluster stays up.\n\n  {}\n  kubectl get rivven -A\n  kubectl describe rivvencluster quickstart\n  kubectl get rivvenclusters -w\n\nTo remove it:\n\n  cargo xtask down\n",
+        "Pods run as processes, so scheduler, kubelet, network and volumes are simulated, and Helm and the operator's permissions are left out: {why}"
+    );
+    println!(
+        "Tools are kept in {}, and builds in target/. Nothing else on this machine changes.\n",
+        paths::cache()?.display()
+    );
+    let began = Instant::now();
+    let install = || match tools::control_plane() {
+        Err(error) if options.pods.is_none() => Ok(Some(error)),
+        installed => installed.and_then(|()| tools::broker()).map(|_| None),
+    };
+    let build = || checkout::build(&[&["rivven-operator", "node"][..], &SIDECARS].concat());
+    if let (Some(obstacle), ()) = both(install, build)? {
+        return on_model(&format!("{obstacle:#}"));
+    }
+    if CLUSTER.state().exists() {
+        CLUSTER.down()?;
+    }
+    let mut servers = step(
+        "starting etcd, the API server, the controller manager and the operator",
+        || Servers::start(CLUSTER.state(), || CLUSTER.kubectl()),
+    )?;
+    let show = || {
+        let tour = Tour::first_record(Pods::Processes, began)?;
+        checkout::build(&["rivven-worker", "rivvend", "load"])?;
+        tour.finish()
+    };
+    let shown = show().inspect_err(|_| Pods::Processes.diagnose());
+    servers.ensure_running().and(shown)?;
+    print_next_steps()?;
+    servers.keep()
+}
+
+/// Runs `tests/model/phases/tour.rs`, which shares the build of `cargo test`.
+fn on_model(why: &str) -> Result<()> {
+    println!(
+        "The operator is real, but Kubernetes and time are simulated, and the brokers are test brokers: {why}"
+    );
+    let test = || checkout::cargo("test").args(["--test", "model"]);
+    step("building the operator and the model", || {
+        test().arg("--no-run").quiet()
+    })?;
+    let printed = progress::reported("running the model", || {
+        test()
+            .args(["--", "phases::tour::", "--show-output"])
+            .read()
+    })?;
+    let lines = printed.lines().skip_while(|line| !line.starts_with("==>"));
+    let tour: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    ensure!(!tour.is_empty(), "the model printed no tour:\n{printed}");
+    println!("{}", tour.join("\n"));
+    Ok(())
+}
+
+fn print_next_steps() -> Result<()> {
+    println!(
+        "\nKubernetes and the operator stay up. To try them:\n\n  {}\n  kubectl apply -f {SAMPLE} -f {FLOW}\n  kubectl get rivvenclusters -w\n\nTo remove them:\n\n  cargo xtask down\n",
         CLUSTER.exports()?
     );
     Ok(())
@@ -117,116 +184,4 @@ fn install() -> Result<()> {
             helm.args(["--wait", "--timeout", "10m"]).quiet()
         },
     )
-}
-
-/// Changes rows in PostgreSQL, and reads the changes back from the Parquet files in a bucket.
-fn pipeline() -> Result<()> {
-    const TABLES: &str = "
-        CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY, customer_id int, total numeric(10,2), card text);
-        CREATE TABLE IF NOT EXISTS customers (id int PRIMARY KEY, name text, email text);
-        INSERT INTO customers VALUES (1, 'Ada', 'ada@example.com') ON CONFLICT DO NOTHING";
-    const QUERY: &str = r#"SELECT o.id, total, typeof(total), name, email FROM "public.orders" o JOIN "public.customers" c ON c.id = customer_id"#;
-    const EXPECTED: &str = "7 24.90 DECIMAL(10,2) Ada ***@***.***";
-    tools::for_pipelines()?;
-    let lake = |args: &[&str]| CLUSTER.script("lake.sh")?.args(args).read();
-    let (host, endpoint) = step("starting PostgreSQL and MinIO", || {
-        Ok((lake(&["postgres"])?, lake(&["s3"])?))
-    })?;
-    lake(&["sql", TABLES])?;
-    for (name, entries) in [
-        (
-            "postgres-credentials",
-            format!("database=postgres user=postgres password=shop-secret host={host}"),
-        ),
-        (
-            "s3-credentials",
-            format!("access_key_id=lake-user secret_access_key=lake-secret endpoint={endpoint}"),
-        ),
-    ] {
-        CLUSTER
-            .kubectl()
-            .args(["delete", "secret", name, "--ignore-not-found"])
-            .quiet()?;
-        CLUSTER
-            .kubectl()
-            .args(["create", "secret", "generic", name])
-            .args(
-                entries
-                    .split_whitespace()
-                    .flat_map(|entry| ["--from-literal", entry]),
-            )
-            .quiet()?;
-    }
-    println!("==> applying {PIPELINE}");
-    apply(PIPELINE, ["rivvenconnect/cdc-pipeline"])?;
-    CLUSTER.kubectl().args(["get", "rivvenconnects"]).show()?;
-    let began = Instant::now();
-    // An earlier demo may have left its rows.
-    lake(&["sql", "DELETE FROM orders"])?;
-    for statement in [
-        "INSERT INTO orders VALUES (7, 1, 19.90, '4111'), (8, 1, 5.00, '4111')",
-        "UPDATE orders SET total = 24.90 WHERE id = 7",
-        "DELETE FROM orders WHERE id = 8",
-    ] {
-        println!("==> {statement}");
-        lake(&["sql", statement])?;
-    }
-    loop {
-        // The query fails until the sink has written its views.
-        match lake(&["tables", QUERY]) {
-            Ok(rows) if rows.trim() == EXPECTED => {
-                println!("==> DuckDB reads from the bucket data-lake: {QUERY}\n{rows}");
-                return Ok(());
-            }
-            rows if began.elapsed() > Duration::from_mins(10) => {
-                bail!("changes are missing in the bucket:\n{}", rows?)
-            }
-            _ => std::thread::sleep(Duration::from_secs(1)),
-        }
-    }
-}
-
-/// Writes a record and reads it back, using the operator's binary as the client.
-fn exchange() -> Result<()> {
-    let exchange = CLUSTER.kubectl().args([
-        "--namespace",
-        "rivven-system",
-        "exec",
-        "deployment/rivven-operator",
-        "--",
-    ]);
-    let exchange = exchange.args([
-        "/rivven-operator",
-        "exchange",
-        "--broker",
-        "rivven-quickstart.default.svc:9292",
-    ]);
-    println!(
-        "==> {}",
-        exchange
-            .args(["--topic", "orders", "--text", "hello"])
-            .read()?
-            .trim()
-    );
-    Ok(())
-}
-
-/// Prints the first things to check after a failure.
-fn diagnose() {
-    for args in [
-        &["get", "pods,rivven", "-A", "-o", "wide"][..],
-        &["describe", "rivvenclusters"],
-        &["logs", "producer"],
-        &[
-            "-n",
-            "rivven-system",
-            "logs",
-            "deployment/rivven-operator",
-            "--tail=40",
-        ],
-    ] {
-        eprintln!("--- kubectl {}", args.join(" "));
-        // Ignore errors here, so that the original failure is the one reported.
-        let _ = CLUSTER.kubectl().args(args).show();
-    }
 }

@@ -6,6 +6,7 @@ mod checkout;
 mod cluster;
 mod debian;
 mod demo;
+mod download;
 mod fuzz;
 mod generate;
 mod guards;
@@ -47,14 +48,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Task {
     /// Installs the operator on a local Kubernetes, and takes a cluster through all its phases.
-    Demo {
-        /// Instead of three brokers, runs the pipeline from PostgreSQL through a topic to S3.
-        #[arg(long)]
-        pipeline: bool,
-        /// How pods run. By default in containers, if this machine allows that.
-        #[arg(long, value_enum)]
-        pods: Option<demo::Pods>,
-    },
+    Demo(demo::Options),
     /// Adds to `cargo test` what needs the released broker, databases or Kubernetes: every feature once.
     Test {
         /// Runs only the tests of any tier whose name contains one of these, and builds only what they need.
@@ -211,7 +205,7 @@ fn run(task: Task) -> Result<()> {
         Task::Advisories => test::advisories(),
         Task::Packages => tools::from_debian(),
         Task::QuickStart => quick_start::readme(Cluster::Demo),
-        Task::Demo { pipeline, pods } => demo::run(pipeline, pods),
+        Task::Demo(options) => demo::run(&options),
         Task::Test { list: true, .. } => test::list(),
         Task::Test { names, .. } if !names.is_empty() => test::run_named(&names, None),
         Task::Test { only, long, .. } => test::run(only.as_deref(), long),

@@ -48,16 +48,31 @@ impl Servers {
         // Whoever can reach etcd or read the token can run programs as this user.
         DirBuilder::new().mode(0o700).create(&servers.state)?;
         fs::write(servers.state.join(GROUP), servers.watchdog.id().to_string())?;
-        servers.start_kubernetes(kubectl)?;
+        servers.start_kubernetes(&kubectl)?;
 
         let (programs, image) = (checkout::folder(), images::operator());
         let node = [
             format!("--operator-image={image}"),
             format!("--programs={}", programs.display()),
-            format!("--broker-image={}", images::broker()),
-            format!("--broker={}", tools::broker()?.display()),
+            format!(
+                "--image={}={}",
+                images::broker(),
+                tools::broker()?.display()
+            ),
+            format!(
+                "--image={}={}",
+                images::test_broker(),
+                checkout::path("rivvend").display()
+            ),
+            format!(
+                "--image={}={}",
+                images::load_generator(),
+                checkout::path("load").display()
+            ),
         ];
         servers.spawn(&programs, "node", node.iter().map(String::as_str))?;
+        // The node registers after it has created the default storage class.
+        servers.wait_for(|| kubectl().args(["get", "node", "local"]))?;
         let flags = format!(
             "--leader-election=false --metrics-addr=127.0.0.1:0 --health-addr=127.0.0.1:0 --backup-image={image}"
         );

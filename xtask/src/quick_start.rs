@@ -12,7 +12,7 @@ const README: &str = "README.md";
 const TUTORIAL: &str = "docs/start/tutorial.md";
 
 /// A section of a documentation page, and the output expected from its commands.
-pub(crate) struct Section {
+struct Section {
     page: &'static str,
     heading: &'static str,
     prints: &'static str,
@@ -21,9 +21,9 @@ pub(crate) struct Section {
 const INSTALL: Section = Section {
     page: README,
     heading: "Install the operator",
-    prints: "STATUS: deployed",
+    prints: "only a local build provides the image localhost/rivven-operator:dev",
 };
-pub(crate) const FLOW: Section = Section {
+const FLOW: Section = Section {
     page: README,
     heading: "Watch records flow",
     prints: "order_id",
@@ -40,7 +40,7 @@ const RECREATE: Section = Section {
 };
 
 impl Section {
-    pub(crate) fn run(&self, cluster: Cluster) -> Result<()> {
+    fn run(&self, cluster: Cluster) -> Result<()> {
         let Self {
             page,
             heading,

@@ -7,11 +7,15 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, ensure};
 
 use crate::paths;
-use crate::progress::step;
+use crate::progress::{note, step};
 use crate::shell::{Run, program};
 
 /// Serializes installs, so that a second thread finds the programs already installed.
 static INSTALLING: Mutex<()> = Mutex::new(());
+
+pub(crate) fn is_available() -> bool {
+    program("micromamba").arg("--version").succeeds()
+}
 
 /// Installs the programs of these packages into `bin`, if they are missing. Returns `false` if
 /// `micromamba` is missing or fails, and the caller must build them.
@@ -26,7 +30,7 @@ pub(crate) fn install(
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == key) {
         return Ok(true);
     }
-    if !program("micromamba").arg("--version").succeeds() {
+    if !is_available() {
         return Ok(false);
     }
     let root = paths::cache()?.join("ready-made").join(name);
@@ -34,7 +38,7 @@ pub(crate) fn install(
     let install = create(&root, &made, packages);
     let installed = step(&format!("installing {key}"), || install.quiet());
     if let Err(error) = &installed {
-        println!("    it is built instead: {error:#}");
+        note(&format!("    it is built instead: {error:#}"));
     } else {
         for program in programs {
             // Remove the file instead of overwriting it, because the program may be running.
@@ -55,7 +59,7 @@ pub(crate) fn server(prefix: PathBuf, packages: &[&str]) -> Result<PathBuf> {
         return Ok(prefix);
     }
     ensure!(
-        program("micromamba").arg("--version").succeeds(),
+        is_available(),
         "the tests need {key}, which Debian lacks: install micromamba"
     );
     let root = paths::cache()?.join("ready-made/server");

@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::io::{BufReader, Read};
 use std::process::{Command, Output, Stdio};
-use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, bail};
 
@@ -180,23 +179,6 @@ pub(crate) fn both<A: Send, B>(
         let one = scope.spawn(one);
         let other = other();
         Ok((propagate_panic(one.join())?, other?))
-    })
-}
-
-/// Runs `work` on a thread with the lowest priority.
-pub(crate) fn in_the_background<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
-    std::thread::spawn(|| {
-        // Lower this thread's priority. The programs that it starts inherit it.
-        let thread = std::fs::read_link("/proc/thread-self").unwrap_or_default();
-        if let Some(thread) = thread.file_name() {
-            let _ = program("renice")
-                .args(["-n", "19", "-p"])
-                .arg(thread)
-                .quiet();
-        }
-        work()
     })
 }
 

@@ -9,13 +9,16 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
+use crate::download::Releases;
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
-use crate::progress::step;
+use crate::progress::{note, step};
 use crate::shell::program;
 use crate::{debian, linking, paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
 const KUBERNETES: &str = "1.34.4";
+/// The etcd from conda-forge. The download takes the same, because that is the one that is tested.
+const ETCD: &str = "3.4.16";
 
 /// The released broker, and the worker of the same release.
 pub(crate) const BROKER: &str = "0.0.22";
@@ -34,14 +37,26 @@ static GO: Mutex<()> = Mutex::new(());
 static RELEASED: Mutex<()> = Mutex::new(());
 static PYTHON: Mutex<()> = Mutex::new(());
 
-/// Installs etcd and the programs of Kubernetes. That needs no root.
-pub(crate) fn kubernetes() -> Result<()> {
+/// Installs what a Kubernetes without containers needs. That needs no root.
+pub(crate) fn control_plane() -> Result<()> {
+    kubernetes(&["kube-apiserver", "kube-controller-manager"])
+}
+
+/// Installs etcd, kubectl, and at least these servers of Kubernetes.
+fn kubernetes(servers: &[&str]) -> Result<()> {
     let bin = paths::bin()?;
     let names = [&PROGRAMS[..], &["kubectl"]].concat();
     let version = Release::Prebuilt.version();
     let packages = ["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}"));
     let ready_made = packages.each_ref().map(String::as_str);
-    if !ready_made::install(&bin, LOCAL, &ready_made, &names)? {
+    let download = |releases: Releases| {
+        let mut needed = servers.iter().chain(&["kubectl"]);
+        needed.try_for_each(|name| releases.kubernetes(&bin, version, name))
+    };
+    if !prebuilt(
+        || ready_made::install(&bin, LOCAL, &ready_made, &names),
+        download,
+    )? {
         compile_kubernetes(&bin, &names)?;
     }
     Release::selected().compile()?;
@@ -52,7 +67,7 @@ pub(crate) fn kubernetes() -> Result<()> {
 pub(crate) fn for_cluster() -> Result<()> {
     debian::install(debian::FOR_CLUSTER)?;
     runtime()?;
-    kubernetes()?;
+    kubernetes(&PROGRAMS)?;
     let bin = paths::bin()?;
     if !ready_made::install(&bin, "coredns", &["coredns=1.8.4"], &["coredns"])? {
         go(
@@ -65,6 +80,25 @@ pub(crate) fn for_cluster() -> Result<()> {
         )?;
     }
     helm().map(drop)
+}
+
+/// Takes programs from conda-forge, or without micromamba from their official release. Returns `false` if that
+/// fails, and the caller must compile them.
+fn prebuilt(
+    install: impl FnOnce() -> Result<bool>,
+    download: impl FnOnce(Releases) -> Result<()>,
+) -> Result<bool> {
+    // conda-forge has this etcd for no other processor.
+    if cfg!(target_arch = "x86_64") {
+        let is_installed = install()?;
+        if is_installed || ready_made::is_available() {
+            return Ok(is_installed);
+        }
+    }
+    let downloaded = download(Releases::from_environment());
+    Ok(downloaded
+        .inspect_err(|error| note(&format!("    it is built instead: {error:#}")))
+        .is_ok())
 }
 
 fn compile_kubernetes(bin: &Path, names: &[&str]) -> Result<()> {
@@ -81,7 +115,8 @@ fn compile_kubernetes(bin: &Path, names: &[&str]) -> Result<()> {
 }
 
 fn etcd(bin: &Path) -> Result<()> {
-    if !ready_made::install(bin, "etcd", &["etcd=3.4.16"], &["etcd"])? {
+    let install = || ready_made::install(bin, "etcd", &[&format!("etcd={ETCD}")], &["etcd"]);
+    if !prebuilt(install, |releases| releases.etcd(bin, ETCD))? {
         let package = "go.etcd.io/etcd/server/v3".to_owned();
         go(bin, LOCAL, "etcd", "etcd", "-s -w", &[package])?;
     }

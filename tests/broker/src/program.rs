@@ -1,14 +1,32 @@
-use std::path::Path;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::{Broker, Config};
+use crate::{Broker, Config, Resolver};
 
 /// Where the operator puts the users of a cluster.
 const USERS_FILE: &str = "/etc/rivven-users/users.yaml";
+
+/// Finds `POD.SERVICE.NAMESPACE` in the files `NAMESPACE/POD/PORT` that `tests/node` writes instead of DNS.
+fn listed_in(folder: PathBuf) -> Resolver {
+    Arc::new(move |host, port| {
+        let listed = || {
+            let labels: Vec<_> = host.split('.').collect();
+            let file = folder.join(format!("{}/{}/{port}", labels.get(2)?, labels[0]));
+            std::fs::read_to_string(file).ok()?.parse().ok()
+        };
+        let address = host.parse().ok().map(|ip| SocketAddr::new(ip, port));
+        // Nobody listens on port 0, so a pod that has not started is unreachable.
+        address
+            .or_else(listed)
+            .unwrap_or((Ipv4Addr::LOCALHOST, 0).into())
+    })
+}
 
 /// Runs the broker process until SIGTERM or SIGINT.
 ///
@@ -32,7 +50,10 @@ pub async fn program() -> anyhow::Result<()> {
     }
     tracing::info!("{} starts with {:?}", config.node_id, config.data_dir);
     tokio::time::sleep(Duration::from_millis(config.recovery_ms)).await;
-    let broker = Broker::start_with_dns(config).await?;
+    let broker = match std::env::var_os("RIVVEN_TEST_ADDRESSES") {
+        Some(folder) => Broker::start(config, listed_in(folder.into())).await?,
+        None => Broker::start_with_dns(config).await?,
+    };
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+/// The folder with the addresses of all pods.
+pub(crate) const FOLDER: &str = "addresses";
 
 /// Returns a port below those of outgoing connections, so that it stays free while its server restarts.
 fn free_port() -> Result<u16> {
@@ -42,17 +46,69 @@ impl Addresses {
     pub(crate) fn moved(&self, value: &str) -> Result<Option<String>> {
         let in_cluster = || {
             let (host, port) = value.rsplit_once(':')?;
-            port.parse().ok().filter(|_| host.contains(".svc"))
+            Some(self.named(host)?.of(port.parse().ok()?))
         };
-        let port = value.parse().ok().map(|it: SocketAddr| it.port());
-        let address = port.or_else(in_cluster).map(|port| self.of(port));
-        Ok(address.transpose()?.map(|address| address.to_string()))
+        let own = value.parse().ok().map(|it: SocketAddr| self.of(it.port()));
+        Ok(own
+            .or_else(in_cluster)
+            .transpose()?
+            .map(|address| address.to_string()))
+    }
+
+    /// The pod that a host name leads to. For a Service, that is the first broker.
+    fn named(&self, host: &str) -> Option<Self> {
+        let folder = self.0.ancestors().nth(2)?;
+        match host.split('.').collect::<Vec<_>>()[..] {
+            [pod, _, namespace, "svc", ..] => Some(Self::new(folder, namespace, pod)),
+            [service, namespace, "svc", ..] => {
+                let pod = format!("{}-0", service.trim_end_matches("-headless"));
+                Some(Self::new(folder, namespace, &pod))
+            }
+            _ => None,
+        }
+    }
+
+    /// Moves the broker's address and the worker's own ports in the configuration of a worker.
+    pub(crate) fn moved_in_worker_file(&self, file: &str) -> Result<String> {
+        let mut config: Value = serde_saphyr::from_str(file)?;
+        let broker = config
+            .pointer_mut("/broker/bootstrap_servers/0")
+            .context("no broker")?;
+        *broker = json!(self.moved(broker.as_str().unwrap_or_default())?);
+        for name in ["health", "metrics"] {
+            let server = &mut config["settings"][name];
+            let address = self.of(serde_json::from_value(server["port"].take())?)?;
+            server["address"] = json!(address.ip());
+            server["port"] = json!(address.port());
+        }
+        Ok(config.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_worker_listens_on_loopback_and_finds_the_first_broker() {
+        let folder = tempfile::tempdir().unwrap();
+        let pod = |name| Addresses::new(folder.path(), "default", name);
+        let file = "broker: {bootstrap_servers: ['x.default.svc:9292']}\nsettings: {health: {port: 1}, metrics: {port: 2}}";
+        let moved: Value = pod("w")
+            .moved_in_worker_file(file)
+            .unwrap()
+            .parse()
+            .unwrap();
+        assert_eq!(
+            moved["broker"]["bootstrap_servers"],
+            json!([pod("x-0").of(9292).unwrap()])
+        );
+        let port = pod("w").of(2).unwrap().port();
+        assert_eq!(
+            moved["settings"]["metrics"],
+            json!({ "address": "127.0.0.1", "port": port })
+        );
+    }
 
     #[test]
     fn every_address_of_a_port_moves_to_one_port_on_loopback() {

@@ -1,5 +1,6 @@
 //! A container as a process.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
+use crate::addresses;
 use crate::pod::Sandbox;
 use crate::volumes::{self, Mounts};
 
@@ -94,17 +96,17 @@ impl Container {
         let words = [&spec.command, &spec.args].map(|it| it.as_deref().unwrap_or_default());
         let mut words = words.concat().into_iter();
         let mut mounts = Mounts::new(spec, sandbox.volumes().await?)?;
-        let program = if spec.image.as_ref() == Some(&settings.broker_image) {
-            mounts.add("/app", settings.broker.clone());
+        let wanted = spec.image.as_deref().unwrap_or_default();
+        let program = if let Some(image) = settings.images.iter().find(|it| it.name == wanted) {
+            mounts.add("/app", image.program.clone());
             let name = spec.command.as_ref().and_then(|_| words.next());
             let program = mounts.moved(name.as_deref().unwrap_or("/app"));
             PathBuf::from(program.context("a command outside the mounts")?)
-        } else if spec.image.as_ref() == Some(&settings.operator_image) {
+        } else if wanted == settings.operator_image {
             let name = words.next().context("no command")?;
             settings.programs.join(name.trim_start_matches('/'))
         } else {
-            let (broker, operator) = (&settings.broker_image, &settings.operator_image);
-            bail!("this node runs only the images {broker} and {operator}");
+            bail!("this node runs only the images of the demo, and not {wanted}");
         };
         let message = self.file(sandbox, "message");
         fs::write(&message, "")?;
@@ -127,8 +129,18 @@ impl Container {
                 None => moved(&word)?,
             });
         }
+        command.env(
+            "RIVVEN_TEST_ADDRESSES",
+            std::path::absolute(addresses::FOLDER)?,
+        );
+        let mut earlier = BTreeMap::<String, String>::new();
         for variable in spec.env.as_deref().unwrap_or_default() {
-            command.env(&variable.name, moved(&value(sandbox, variable).await?)?);
+            let mut text = value(sandbox, variable).await?;
+            for (reference, value) in &earlier {
+                text = text.replace(reference, value);
+            }
+            command.env(&variable.name, moved(&text)?);
+            earlier.insert(format!("$({})", variable.name), text);
         }
         let process = command.current_dir(&sandbox.home).spawn();
         process.with_context(|| program.display().to_string())

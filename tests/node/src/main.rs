@@ -1,11 +1,12 @@
 //! A node that runs pods as processes of the current user, for `cargo xtask demo --pods processes`.
 //!
 //! It stands in for the scheduler, the kubelet and the storage driver, and keeps its files in the
-//! current folder. It runs only the pods of a single broker and of its checks: there are no Services,
+//! current folder. It runs brokers, their checks, workers and the load generator: there are no Services,
 //! no DNS and no limits.
 
 mod addresses;
 mod container;
+mod expansion;
 mod pod;
 mod volumes;
 
@@ -14,7 +15,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Parser;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{self, Pod};
@@ -37,12 +38,25 @@ struct Settings {
     /// The folder that stands for that image.
     #[arg(long)]
     programs: PathBuf,
-    /// The name of the broker's image.
-    #[arg(long)]
-    broker_image: String,
-    /// The program that stands for that image.
-    #[arg(long)]
-    broker: PathBuf,
+    /// Another image, and the program that stands for it.
+    #[arg(long = "image", value_name = "NAME=PROGRAM", value_parser = Image::parse)]
+    images: Vec<Image>,
+}
+
+#[derive(Clone)]
+struct Image {
+    name: String,
+    program: PathBuf,
+}
+
+impl Image {
+    fn parse(text: &str) -> Result<Self> {
+        let (name, program) = text.split_once('=').context("= is missing")?;
+        Ok(Self {
+            name: name.to_owned(),
+            program: program.into(),
+        })
+    }
 }
 
 struct Node {
@@ -63,6 +77,7 @@ impl Node {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let (settings, client) = (Settings::parse(), Client::try_default().await?);
+    expansion::create_class(&client).await?;
     let node = serde_json::from_value(json!({
         "metadata": { "name": NODE },
         "status": { "conditions": [{ "type": "Ready", "status": "True" }] },
@@ -70,6 +85,7 @@ async fn main() -> Result<()> {
     Api::<v1::Node>::all(client.clone())
         .create(&PostParams::default(), &node)
         .await?;
+    tokio::spawn(expansion::run(client.clone()));
     run_pods(Arc::new(Node { settings, client })).await
 }
 

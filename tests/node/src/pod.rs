@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, watch};
 
-use crate::addresses::Addresses;
+use crate::addresses::{self, Addresses};
 use crate::container::Container;
 use crate::volumes::{self, Folders};
 use crate::{NODE, Node};
@@ -33,7 +33,7 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     pub(crate) async fn volumes(&self) -> Result<&Folders> {
-        let prepare = || volumes::prepare(&self.node, &self.pod, &self.home);
+        let prepare = || volumes::prepare(&self.node, &self.pod, &self.home, &self.addresses);
         self.volumes.get_or_try_init(prepare).await
     }
 }
@@ -44,7 +44,7 @@ pub(crate) async fn run(node: Arc<Node>, pod: Pod, deletion: watch::Receiver<boo
     let folder = format!("pods/{name}-{}", pod.uid().unwrap_or_default());
     let sandbox = Sandbox {
         home: std::env::current_dir().unwrap_or_default().join(folder),
-        addresses: Addresses::new(Path::new("addresses"), &namespace, &name),
+        addresses: Addresses::new(Path::new(addresses::FOLDER), &namespace, &name),
         volumes: OnceCell::new(),
         node,
         pod,

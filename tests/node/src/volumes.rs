@@ -13,12 +13,18 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::Node;
+use crate::addresses::Addresses;
 
 /// The folder of each volume, by name.
 pub(crate) type Folders = BTreeMap<String, PathBuf>;
 
 /// Fills a folder in `home` for each volume, once: later changes of a ConfigMap or Secret do not arrive.
-pub(crate) async fn prepare(node: &Node, pod: &Pod, home: &Path) -> Result<Folders> {
+pub(crate) async fn prepare(
+    node: &Node,
+    pod: &Pod,
+    home: &Path,
+    addresses: &Addresses,
+) -> Result<Folders> {
     let mut folders = Folders::new();
     let volumes = pod.spec.as_ref().and_then(|it| it.volumes.as_deref());
     for volume in volumes.unwrap_or_default() {
@@ -27,7 +33,12 @@ pub(crate) async fn prepare(node: &Node, pod: &Pod, home: &Path) -> Result<Folde
             None => home.join(&volume.name),
         };
         fs::create_dir_all(&folder)?;
-        for (name, content) in files(node, pod, volume).await? {
+        for (name, mut content) in files(node, pod, volume).await? {
+            if name == "connect.yaml" {
+                content = addresses
+                    .moved_in_worker_file(str::from_utf8(&content)?)?
+                    .into_bytes();
+            }
             fs::write(folder.join(name), content)?;
         }
         folders.insert(volume.name.clone(), folder);
@@ -58,7 +69,13 @@ async fn files(node: &Node, pod: &Pod, volume: &Volume) -> Result<BTreeMap<Strin
     if let Some(source) = &volume.config_map {
         let data = node.api::<ConfigMap>(pod).get(&source.name).await?.data;
         let data = data.into_iter().flatten();
-        return Ok(data.map(|(key, text)| (key, text.into_bytes())).collect());
+        let path = |key: String| match &source.items {
+            Some(items) => Some(items.iter().find(|it| it.key == key)?.path.clone()),
+            None => Some(key),
+        };
+        return Ok(data
+            .filter_map(|(key, text)| Some((path(key)?, text.into_bytes())))
+            .collect());
     }
     if let Some(name) = volume.secret.iter().find_map(|it| it.secret_name.as_ref()) {
         return secret(node, pod, name).await;

@@ -40,7 +40,14 @@ impl Machine {
     pub(crate) fn read() -> Self {
         let kernel = text("/proc/sys/kernel/osrelease");
         let kernel = kernel.trim();
-        let programs = ["apt-get", "micromamba", "clippy-driver", "rustfmt"];
+        let programs = [
+            "apt-get",
+            "micromamba",
+            "curl",
+            "wget",
+            "clippy-driver",
+            "rustfmt",
+        ];
         let runs = |name: &&str| !output(name, ["--version"]).is_empty();
         Self {
             platform: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),

@@ -56,7 +56,10 @@ impl Task {
                 Some(Self::Test)
             }
             ["demo", rest @ ..] if !rest.iter().any(needs_containers) => {
-                Some(Self::DemoWithoutRoot)
+                // Without `--pods`, the demo chooses a form that this machine can run.
+                rest.iter()
+                    .any(|arg| arg.ends_with("processes"))
+                    .then_some(Self::DemoWithoutRoot)
             }
             ["demo" | "up", ..] => Some(Self::Demo),
             // What a single test needs is checked when it has been found.
@@ -108,7 +111,10 @@ pub(crate) fn check(task: Task, machine: &Machine) -> Vec<Problem> {
     let mut problems = Problems::default();
     if task == Task::DemoWithoutRoot {
         if !machine.platform.starts_with("linux ") {
-            problems.add("The demo needs Linux.", "cargo test    # needs no cluster");
+            problems.add(
+                "A local Kubernetes needs Linux.",
+                "cargo xtask demo --model",
+            );
         }
         toolchains(task, machine, &mut problems);
         memory(task, machine, &mut problems);
@@ -170,9 +176,19 @@ fn toolchains(task: Task, machine: &Machine, problems: &mut Problems) {
         .split(|c: char| !c.is_ascii_digit())
         .filter_map(|number| number.parse().ok())
         .nth(1);
-    if minor < Some(GO) && !has("micromamba") {
+    if minor >= Some(GO) || has("micromamba") && machine.platform.ends_with("x86_64") {
+        return;
+    }
+    if task == Task::DemoWithoutRoot {
+        if !has("curl") && !has("wget") {
+            problems.add(
+                "Kubernetes cannot be downloaded, because neither curl nor wget is on the PATH.",
+                "sudo apt-get install curl    # or the same with your package manager",
+            );
+        }
+    } else {
         problems.add(
-            format!("Neither micromamba nor Go 1.{GO} is on the PATH. The first installs Kubernetes in seconds, and the second compiles it."),
+            format!("Neither micromamba nor Go 1.{GO} is on the PATH. The first installs Helm and CoreDNS in seconds, and the second compiles them."),
             format!(r#"mkdir -p ~/go1.{GO} && wget -O- https://go.dev/dl/go1.{GO}.0.linux-amd64.tar.gz | tar -xzC ~/go1.{GO} && export PATH="$HOME/go1.{GO}/go/bin:$PATH""#),
         );
     }

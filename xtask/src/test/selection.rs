@@ -51,6 +51,9 @@ fn beside(program: &Program) -> &'static [&'static str] {
         &[
             "xtask-preflight",
             "node",
+            "load",
+            "rivvend",
+            "rivven-worker",
             "rivven-operator",
             "rivven-proxy",
             "rivven-wal-trimmer",

@@ -12,7 +12,7 @@ use rivven_test_support::wait::{eventually, until};
 use tempfile::TempDir;
 
 const NOBODY: u32 = 65534;
-const PROGRAMS: &str = "xtask xtask-preflight node rivven-operator rivven-proxy rivven-wal-trimmer";
+const PROGRAMS: &str = "xtask xtask-preflight node rivven-operator rivven-proxy rivven-wal-trimmer rivven-worker rivvend load";
 
 /// The home of that user. It has copies of what the demo would download and compile, because the user
 /// cannot read those of root.
@@ -23,7 +23,7 @@ impl Home {
         // The space shows that every path is quoted.
         let home = Self(TempDir::with_prefix_in("a home", "/var/tmp").unwrap());
         let script = format!(
-            r#"mkdir -p .cache/rivven-operator && cp -r "$3/deploy" .
+            r#"mkdir -p .cache/rivven-operator tests && cp -r "$3/deploy" . && cp -r "$3/tests/cluster" tests
             link() {{ cp -al "$1" "$2" 2>/dev/null || cp -a "$1" "$2"; }}
             for name in {PROGRAMS}; do link "$1/$name" .; done
             for name in bin broker; do link "$2/$name" .cache/rivven-operator; done"#
@@ -58,6 +58,11 @@ impl Home {
             .env_clear()
             .env("PATH", "/usr/bin:/bin");
         shell.envs([("HOME", self.0.path()), ("RIVVEN_PROGRAMS", self.0.path())]);
+        // The cache has Kubernetes. If the demo overlooks that, it must not download it.
+        shell.envs(
+            ["RIVVEN_KUBERNETES_MIRROR", "RIVVEN_ETCD_MIRROR"]
+                .map(|name| (name, "file:///dev/null")),
+        );
         shell
     }
 
@@ -88,6 +93,9 @@ async fn it_runs_without_root_on_loopback_and_keeps_records_after_a_kill() {
     let printed = output(&mut home.shell("./xtask-preflight demo"));
     println!("{printed}");
     assert!(printed.starts_with("Pods run as processes") && printed.contains(r#": "hello""#));
+    for part in ["StorageShrinkRefused", "order_id", " acknowledged, 0 lost"] {
+        assert!(printed.contains(part), "{part}");
+    }
 
     let exports = printed.lines().find(|line| line.contains("export "));
     let exchange = r#"./rivven-operator exchange --topic orders \
@@ -120,6 +128,7 @@ async fn it_runs_without_root_on_loopback_and_keeps_records_after_a_kill() {
     let volumes = fs::read_dir(home.state().join("volumes")).unwrap();
     let markers: Vec<_> = volumes
         .map(|it| it.unwrap().path().join("wal/.last_replayed_lsn"))
+        .filter(|marker| marker.exists())
         .collect();
     for marker in &markers {
         fs::remove_file(marker).unwrap();

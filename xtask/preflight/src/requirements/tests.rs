@@ -85,7 +85,8 @@ fn the_demo_without_root_runs_on_any_linux() {
     let laptop = Machine {
         platform: "linux aarch64".to_owned(),
         process: "Uid:\t1000\n".to_owned(),
-        programs: vec!["micromamba"],
+        programs: vec!["curl"],
+        needs_compilers: true,
         cache: Some(Cache {
             path: "/home/Ada Lovelace/.cache".into(),
             file_system: "overlay".to_owned(),
@@ -95,14 +96,28 @@ fn the_demo_without_root_runs_on_any_linux() {
     };
     assert_reports(Task::DemoWithoutRoot, &laptop, &[]);
     assert_reports(Task::Demo, &laptop, &["Debian or Ubuntu"]);
+    let without_curl = Machine {
+        programs: vec!["micromamba"],
+        ..laptop
+    };
+    assert_reports(Task::DemoWithoutRoot, &without_curl, &["curl"]);
+    let mac = Machine {
+        platform: "macos aarch64".to_owned(),
+        ..debian()
+    };
+    assert_reports(Task::DemoWithoutRoot, &mac, &["needs Linux"]);
 }
 
 #[test]
 fn no_task_needs_go_beside_micromamba() {
-    for task in [Task::DemoWithoutRoot, Task::Demo, Task::Test] {
+    for (task, missing) in [
+        (Task::DemoWithoutRoot, "curl"),
+        (Task::Demo, "Go 1."),
+        (Task::Test, "Go 1."),
+    ] {
         let mut machine = debian();
         machine.go_version.clear();
-        assert_reports(task, &machine, &["Go 1."]);
+        assert_reports(task, &machine, &[missing]);
         machine.programs.push("micromamba");
         assert_reports(task, &machine, &[]);
     }
@@ -142,7 +157,9 @@ fn only_tasks_that_start_a_cluster_are_checked() {
         ("down --name test", None),
         ("test --help", None),
         ("generate", None),
-        ("demo", Some(Task::DemoWithoutRoot)),
+        ("demo", None),
+        ("demo --model", None),
+        ("demo --pods processes", Some(Task::DemoWithoutRoot)),
         ("demo --pods containers", Some(Task::Demo)),
         ("test --long model", Some(Task::Test)),
         ("test rollout::", None),

@@ -135,10 +135,9 @@ impl Tour {
                 "pod/{.status.connectors[?(@.type=='sink')].worker}",
             )?;
             let log = self.pods.log(&pod, "rivven")?;
-            let orders: Vec<_> = log
-                .lines()
-                .filter(|line| line.contains("order_id"))
-                .collect();
+            let shortened =
+                |line: &str| Some(format!("…{:.114}…", &line[line.find(r#""order_id""#)?..]));
+            let orders: Vec<_> = log.lines().filter_map(shortened).collect();
             Ok(orders.get(..3).map(|first| first.join("\n")))
         })?;
         for line in kubectl(&["get", "rivvenconnect/flow"])?

@@ -64,10 +64,25 @@ fn parse(bytes: &[u8]) -> Result<Vec<Value>> {
             .map_err(|error| anyhow!("{}", error.without_snippet()))
     })?;
     let mut objects = Vec::new();
-    for (number, document) in (1..).zip(documents) {
+    for (number, mut document) in (1..).zip(documents) {
+        restore_integers(&mut document);
         flatten(document, &mut objects).with_context(|| format!("document {number}"))?;
     }
     Ok(objects)
+}
+
+/// Helm writes a large integer as `1.6777216e+07`, which kubectl sends as an integer.
+fn restore_integers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(restore_integers),
+        Value::Object(fields) => fields.values_mut().for_each(restore_integers),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(Ok(whole)) = number.as_f64().map(|it| it.to_string().parse::<i64>()) {
+                *number = whole.into();
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Adds an object, or the items of a list of any kind.
@@ -153,6 +168,7 @@ mod tests {
         };
         for file in [
             yaml.as_bytes(),
+            b"mode: 2.88e+02\n---\nmode: 288.0",
             &utf_16(u16::to_le_bytes),
             &utf_16(u16::to_be_bytes),
             &[b"# Latin-1: \xe4\n", yaml.as_bytes()].concat(),

@@ -106,7 +106,7 @@ fn frame(drawn: usize, above: &str, steps: &BTreeMap<String, String>) -> String 
     const WRAP: &str = "\x1b[?7h";
     let lines: Vec<_> = steps
         .iter()
-        .map(|(what, line)| format!("    {what:24.24} {line}\n"))
+        .map(|(what, line)| format!("    {what:.24}… {line}\n"))
         .collect();
     [
         &UP.repeat(drawn),
@@ -157,7 +157,7 @@ mod tests {
         let steps = [("building".to_owned(), "3/40".to_owned())].into();
         assert_eq!(
             frame(2, "done\n", &steps),
-            "\x1b[A\x1b[A\r\x1b[Jdone\n\x1b[?7l    building                 3/40\n\x1b[?7h"
+            "\x1b[A\x1b[A\r\x1b[Jdone\n\x1b[?7l    building… 3/40\n\x1b[?7h"
         );
     }
 

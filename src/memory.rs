@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rivven_broker_client::access::Policy;
 use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::Proxy;
-use rivven_fsm::cluster::{Object, RejectedRequest};
+use rivven_fsm::cluster::{Claim, Object, RejectedRequest};
 use rivven_fsm::connect::NewTopic;
 use rivven_fsm::later;
 use rivven_fsm::retention::{Holds, Risks, Schedule};
@@ -59,6 +59,10 @@ pub(crate) struct State {
     pub own_node_full: Option<Box<(String, DateTime<Utc>)>>,
     /// The optional objects that the API server has refused: the hash of the request, and why.
     pub refused_objects: BTreeMap<Object, (String, String)>,
+    /// The unwatched claims of its brokers, by the uid of the pod and its own generation when they were read.
+    pub mounted_claims: BTreeMap<(String, Option<i64>), Option<Claim>>,
+    /// The usage in its status is the kubelet's, and not the proxy's.
+    pub has_kubelet_usage: bool,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,

@@ -20,6 +20,12 @@ reasons! {
     BudgetRefused => "Allow the budget, or set `podDisruptionBudget.enabled` to false. The operator tries again when the spec changes.",
     /// With `onNodeLoss`, a reboot of the node can outlast the delay before its volume is given up.
     RebuildDelayShort => "Set `storage.rebuild.delaySeconds` to 900 or more.",
+    /// The disk has less free space than its reserve, so the proxy refuses records. None is lost.
+    DiskFull => "Raise `storage.size`. Or shorten the retention, which deletes the oldest records. Writes resume without a restart.",
+    /// The broker has met an I/O error, so the proxy refuses records until a new pod has checked the volume.
+    WriteFailed => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
+    /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
+    VolumeNotAdopted => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
 }
 
 condition_types! {
@@ -32,6 +38,10 @@ condition_types! {
     BudgetAdmitted,
     /// A node has time to reboot before its volume is rebuilt. Absent if it has, or without `onNodeLoss`.
     RebootTolerated,
+    /// The proxy forwards records to the broker. Absent if it does.
+    RecordsAccepted,
+    /// The claims that the brokers use are marked as this cluster's. Absent if they are.
+    VolumesAdopted,
 }
 
 impl ConditionType {
@@ -41,7 +51,9 @@ impl ConditionType {
             Self::FilesAvailable
             | Self::TransactionsAvailable
             | Self::BudgetAdmitted
-            | Self::RebootTolerated => Some(ConditionStatus::True),
+            | Self::RebootTolerated
+            | Self::RecordsAccepted
+            | Self::VolumesAdopted => Some(ConditionStatus::True),
         }
     }
 }

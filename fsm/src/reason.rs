@@ -122,11 +122,11 @@ reasons! {
     /// Something the spec refers to is missing.
     PrerequisiteMissing => "Create what the message names; the operator retries.",
     /// An object with the required name exists and has another owner.
-    NameCollision needs person => "Rename this object or remove the other one; the operator never takes over objects that it does not own.",
+    NameCollision needs person => "Give this object another name, or remove the other one, which breaks whatever uses it; the operator never takes over objects that it does not own.",
     /// `storage.size` was reduced, but volumes cannot shrink.
     StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
     /// The storage class was changed, which does not move data.
-    StorageClassChangeRefused needs person => "Set `storage.storageClassName` back; to move data, create a new cluster.",
+    StorageClassChangeRefused needs person => "Set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
     /// The requested number of brokers is too small for the partitions' replicas, or their
     /// placement is not known.
     ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
@@ -146,9 +146,9 @@ reasons! {
     /// The StatefulSet is being recreated, because its claim template is immutable. The brokers
     /// keep running.
     ReplacingStatefulSet => "Wait.",
-    /// A broker is stopped while its volume is expanded, because this version loses records if a
-    /// full disk grows while it runs.
-    StoppedToGrow => "Wait; it starts again when the volume has grown. Newer broker versions grow without a stop.",
+    /// A broker is stopped while its volume is expanded, because no proxy guards its disk, or because
+    /// the volume did not grow while it was in use.
+    StoppedToGrow => "Wait; it starts again when the volume has grown.",
     /// The API server rejects the volume expansion, or the storage does not carry it out. The
     /// brokers run with the old size.
     VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
@@ -156,15 +156,15 @@ reasons! {
     QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
     /// The volume claim of a running broker was deleted. Kubernetes removes it, with all its
     /// records, when the broker stops.
-    VolumeClaimDeleted needs person => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To start with an empty volume instead, delete the broker's pod and confirm the loss.",
+    VolumeClaimDeleted needs person => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
     /// The storage driver failed to expand the volume.
-    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`.",
+    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. If the error lasts 15 minutes, a single broker is stopped once, in case the storage needs a detached volume.",
     /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
-    VolumesFilling => "Raise `storage.size`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
+    VolumesFilling => "Raise `storage.size`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
     /// `storage.autoExpand.max` allows.
-    VolumesAtMaximum => "Raise `storage.autoExpand.max`. Shorten the retention only while the disk is not full yet: see docs/on-call.md#a-disk-is-full.",
-    /// Volume usage could not be read from the kubelet.
+    VolumesAtMaximum => "Raise `storage.autoExpand.max`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
+    /// Volume usage could not be read from the kubelet or the proxy.
     VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.
     HandingOver => "Wait.",
@@ -174,21 +174,21 @@ reasons! {
     /// A broker did not become ready in time.
     BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
     /// A broker's pod is stuck terminating.
-    BrokerNotStopped needs person => "See `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    BrokerNotStopped needs person => "See `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
     /// A volume claim with the required name exists, but is not marked as this cluster's.
-    StaleVolume needs person => "Delete the claim, or adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster.",
+    StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys them, and they may be the only copy.",
 
     /// A backup is being restored to the volume of a new cluster, or into a running cluster.
     Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
     /// A backup could not be restored.
     RestoreFailed => "Fix what the message names. To retry, change the spec or delete the Job.",
     /// `restoreFrom` was removed before the restore had finished.
-    RestoreAbandoned needs person => "Set `restoreFrom` again, or delete the volume claim that the message names to start with an empty volume.",
+    RestoreAbandoned needs person => "Set `restoreFrom` again, or delete the volume claim that the message names to discard the restored records and start empty.",
 
     /// The scheduler finds no node for the pod.
     Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the message quotes the scheduler.",
     /// The pod's volume claim is not bound.
-    VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`.",
+    VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`. A wrong `storage.storageClassName` can still be corrected.",
     /// The image cannot be pulled.
     ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
@@ -336,9 +336,9 @@ reasons! {
     ArchiveOnBrokerVolume => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
     RecordsGone needs person => "Restore the records or confirm the loss: see docs/on-call.md#records-are-lost.",
-    /// The broker refused a write, usually because its disk is full or fails. What it writes before
-    /// its next restart can be lost.
-    WritesRefused needs person => "Raise `storage.size` or restart the broker, and delete no records before that: see docs/on-call.md#a-disk-is-full.",
+    /// The broker accepts no records, because its disk is full or fails. Unless its proxy refuses them, what it
+    /// writes before its next restart can be lost.
+    WritesRefused needs person => "Raise `storage.size`, or do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
     /// A Job runs an image before the only broker stops for it, or before several new brokers start with it.
     CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.

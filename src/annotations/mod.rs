@@ -62,11 +62,11 @@ annotations! {
     TAKE_OVER_ARCHIVE: Text = "rivven.io/take-over-archive", on "RivvenBackup", Request,
         "uid of the cluster whose archive it may take over";
     ADOPT_VOLUMES: Flag = "rivven.io/adopt-volumes", on "RivvenCluster", Request,
-        "it may adopt the volumes of a deleted cluster";
+        "it may adopt the volumes of a deleted cluster, and claims that were created by hand";
     ADOPTABLE_TOPICS: Text = "rivven.io/adoptable-topics", on "RivvenCluster", Request,
         "the only topics that other namespaces may adopt";
     CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "that the [canary topic](controllers.md#the-canary-topic) was created, since when it is gone, and which container refused a write";
+        "that the [canary topic](controllers.md#the-canary-topic) was created, since when it is gone, which container refused a write, and which pod was replaced for that";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
     CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
@@ -177,6 +177,8 @@ annotations! {
         "the Secrets of its TLS proxy";
     USERS: Text = "rivven.io/users-hash", on "pod of a broker", Record,
         "`users.yaml` of the Secret `auth.scramSecretName` that the broker was started with";
+    DISK_GUARD: Flag = "rivven.io/disk-guard", on "pod of a broker", Record,
+        "its proxy keeps a reserve of free space, so its volume may grow while it runs";
     WORKAROUNDS: Flag = "rivven.io/workarounds", on "pod of a broker", Record,
         "its proxy works around the broker's faults";
     LOGINS: Text = "rivven.io/logins", on "pod of a broker, ConfigMap of a cluster", Record,
@@ -193,6 +195,8 @@ annotations! {
         "time (RFC 3339) of that request";
     ASKED: Number<u64> = "rivven.io/asked-bytes", on "volume claim", Record,
         "size that the operator last requested. A larger request was made by somebody else and is left alone";
+    ASKED_ONLINE: Flag = "rivven.io/asked-online", on "volume claim", Record,
+        "the single broker has not been stopped for that request";
     EMPTY_SINCE: Time = "rivven.io/empty-since", on "volume claim", Record,
         "time (RFC 3339) since when a broker that is to be removed has held no replica";
     GROWS_TO: Number<u64> = "rivven.io/grows-to-bytes", on "volume claim", Record,

@@ -301,8 +301,8 @@ pub struct StorageSpec {
     /// The topics whose expired records the operator deletes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_expired: Option<DeleteExpired>,
-    /// Expand the volumes automatically when one is nearly full. Needs `volumeFigures` in the
-    /// operator's chart and a storage class that allows expansion. `size` is not modified.
+    /// Expand the volumes automatically when one is nearly full. Needs a storage class that allows
+    /// expansion, and the broker's proxy or `volumeFigures` in the operator's chart. `size` is not modified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_expand: Option<AutoExpand>,
     /// Write a new volume from a backup when the claim is gone, instead of starting an empty broker.

@@ -85,6 +85,7 @@ impl Reconciler for RivvenCluster {
         if let Some(health) = available.and_then(|it| observer.brokers.proxy_health(it)) {
             let proxy = findings.proxy.insert(ProxyReport::default());
             proxy.has_transactions = health.transactions;
+            proxy.disk.clone_from(&view.operations.disk);
             proxy.aborted = health.aborted_ranges;
             proxy.new_losses = losses::unseen(self, health.losses);
             findings.has_transactions = health.transactions;
@@ -92,7 +93,7 @@ impl Reconciler for RivvenCluster {
         findings.retention = retention_status(caches, memory, self, seen);
         findings.kept_records = conditions::kept_records(memory, self);
         findings.hold = hold(memory, self, (uid, None), ctx.now());
-        findings.poll_interval = poll_interval(observer, seen);
+        findings.poll_interval = poll_interval(observer, seen, view.operations.disk.as_ref());
         findings.incomplete_restore = conditions::incomplete_restore(self);
         findings.empty_restore = conditions::empty_restore(self);
         findings.lost_in_rebuilds = losses::recorded(self);
@@ -170,11 +171,17 @@ impl Reconciler for RivvenCluster {
         // Only a standalone broker reports consumer groups.
         let first = view.members.first();
         let lags = first.map(|(_, broker)| ctx.observer.brokers.cached_lags(broker));
-        let facts = if has_reason(self, &[Reason::Stopped]) {
+        let mut facts = if has_reason(self, &[Reason::Stopped]) {
             ClusterFacts::default()
         } else {
             ClusterFacts::of(&view.observation, &status.brokers, lags.unwrap_or_default())
         };
+        if facts.volumes.is_empty()
+            && let Some(figures) = view.operations.disk.as_ref().and_then(|it| it.figures)
+        {
+            // The status leaves out the usage of a shared file system, but the alerts need it.
+            facts.volumes.insert(0, figures);
+        }
         let [namespace, name, _] = identity(&self.metadata);
         ctx.metrics.cluster(namespace, name, facts);
     }

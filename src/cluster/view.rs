@@ -25,14 +25,14 @@ use super::observe::monitor::compare_monitor;
 use super::observe::objects::compare_objects;
 use super::observe::references::read_references;
 use super::observe::restore::observe_restore_job;
-use super::observe::{cluster as live_cluster, node, proxy, rebuild, trimmer, volumes};
+use super::observe::{cluster as live_cluster, disk, node, proxy, rebuild, trimmer, volumes};
 use super::optional::Optional;
 use super::resolve::objects::{self, DesiredObjects};
 use super::resolve::workload::BrokerPods;
 use super::resolve::{request, resize};
 use super::revision::Revision;
 use crate::annotations::{self, Annotations};
-use crate::api::RivvenCluster;
+use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -150,7 +150,7 @@ async fn observe_in_stages(
     )
     .await;
     proxy::add_fault(&observer.caches, key, &mut brokers, now);
-    let (brokers, mut operations) = observe_operations(observer, &live, &desired, brokers);
+    let (brokers, mut operations) = observe_operations(observer, &pods, spec, &desired, brokers);
     operations.rebuild = rebuild;
     operations.kept_size = request.kept_size;
     operations.missing_restore_pod = restoring.missing_pod;
@@ -197,11 +197,15 @@ async fn observe_in_stages(
 /// Also returns the brokers, because a pod that is resized in place counts as up to date.
 fn observe_operations(
     observer: &Observer,
-    live: &LiveCluster<'_>,
+    pods: &BrokerPods<'_>,
+    spec: &RivvenClusterSpec,
     desired: &DesiredObjects,
     mut brokers: Vec<fsm::Broker>,
 ) -> (Vec<fsm::Broker>, fsm::Operations) {
+    let live = pods.live;
     let mut operations = fsm::Operations::default();
+    operations.disk = disk::observe(observer, live, &pods.reports.credentials, &mut brokers);
+    operations.provisioning = volumes::provisioning(&observer.caches, live, spec);
     operations.stopped = live.cluster.spec.stopped;
     operations.is_access_pending = desired.access.is_pending || desired.access.held.is_some();
     operations.logins_ended = desired.access.confirmation(live);

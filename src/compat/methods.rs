@@ -138,7 +138,7 @@ impl Observer {
     }
 
     pub fn looks_again_in(&self, observed: &fsm::cluster::Observation) -> Option<Duration> {
-        poll_interval(self, observed)
+        poll_interval(self, observed, None)
     }
 
     pub fn forget_secrets(&self, namespace: &str, uid: &str) {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
-    ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition,
+    ContainerState, ContainerStatus, PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod,
+    PodCondition,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -26,6 +27,12 @@ pub const REVISION: &str = "controller-revision-hash";
 
 /// Annotation that `kubectl rollout restart` puts on a pod template, and so on pods.
 pub const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
+
+/// Annotations of a claim: the provisioner that Kubernetes has asked for a volume.
+pub(crate) const PROVISIONER: [&str; 2] = [
+    "volume.kubernetes.io/storage-provisioner",
+    "volume.beta.kubernetes.io/storage-provisioner",
+];
 
 /// Annotation of a claim: the node for which its volume was provisioned.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -297,17 +304,7 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
     let Some(status) = &claim.status else {
         return fsm::Resize::NotReported;
     };
-    let conditions = status
-        .conditions
-        .iter()
-        .flatten()
-        .filter(|condition| condition.status == "True");
-    let error = conditions.clone().find(|c| {
-        matches!(
-            c.type_.as_str(),
-            "ControllerResizeError" | "NodeResizeError"
-        )
-    });
+    let error = resize_error(claim);
     let infeasible = status
         .allocated_resource_statuses
         .iter()
@@ -330,14 +327,58 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
             fsm::Resize::Failing { why }
         };
     }
-    let pending = conditions
-        .clone()
-        .any(|condition| condition.type_ == "FileSystemResizePending");
-    if pending {
+    if pending_resize(claim).is_some() {
         fsm::Resize::FileSystem
     } else {
         fsm::Resize::NotReported
     }
+}
+
+fn claim_condition<'a>(
+    claim: &'a PersistentVolumeClaim,
+    kind: &str,
+) -> Option<&'a PersistentVolumeClaimCondition> {
+    let mut conditions = claim.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|it| it.type_ == kind && it.status == "True")
+}
+
+fn pending_resize(claim: &PersistentVolumeClaim) -> Option<&PersistentVolumeClaimCondition> {
+    claim_condition(claim, "FileSystemResizePending")
+}
+
+/// The resizer keeps its error after a successful retry, until a pod has mounted the volume.
+fn resize_error(claim: &PersistentVolumeClaim) -> Option<&PersistentVolumeClaimCondition> {
+    let of_controller =
+        claim_condition(claim, "ControllerResizeError").filter(|_| pending_resize(claim).is_none());
+    claim_condition(claim, "NodeResizeError").or(of_controller)
+}
+
+/// Returns the error or the pending file system resize that an expansion waits for.
+pub(crate) fn stall(claim: &PersistentVolumeClaim) -> Option<fsm::Stall> {
+    let condition = pending_resize(claim).or_else(|| resize_error(claim))?;
+    let mut stall = fsm::Stall::default();
+    stall.since = condition
+        .last_transition_time
+        .as_ref()
+        .map(time)
+        .unwrap_or_default();
+    stall.needs_mount = condition.type_ != "ControllerResizeError";
+    Some(stall)
+}
+
+/// Returns true for a Pending claim that has no volume, names none, and for which none is being provisioned.
+pub(crate) fn is_unprovisioned(claim: &PersistentVolumeClaim) -> bool {
+    let phase = claim.status.as_ref().and_then(|it| it.phase.as_deref());
+    let names_volume = claim.spec.as_ref().is_none_or(|spec| {
+        spec.volume_name.is_some()
+            || spec.selector.is_some()
+            || spec.data_source.is_some()
+            || spec.data_source_ref.is_some()
+    });
+    let mut marks = PROVISIONER.into_iter().chain([SELECTED_NODE]);
+    phase == Some("Pending")
+        && !names_volume
+        && !marks.any(|key| claim.annotations().contains_key(key))
 }
 
 /// Converts a Kubernetes time, to the second.

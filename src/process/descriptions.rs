@@ -140,11 +140,11 @@ const fn topic(name: &'static str, help: &'static str) -> Description {
 
 pub(super) const VOLUME_USED: Description = broker(
     "rivven_broker_volume_used_bytes",
-    "Used bytes of a broker's volume; needs volumeFigures in the chart",
+    "Used bytes of a broker's volume; needs its proxy, or volumeFigures in the chart",
 );
 pub(super) const VOLUME_CAPACITY: Description = broker(
     "rivven_broker_volume_capacity_bytes",
-    "Capacity of a broker's volume in bytes; needs volumeFigures in the chart",
+    "Capacity of a broker's volume in bytes; needs its proxy, or volumeFigures in the chart",
 );
 
 const fn broker(name: &'static str, help: &'static str) -> Description {

@@ -36,7 +36,14 @@ pub(super) fn observe(observer: &Observer, cluster: &RivvenCluster, now: Millis)
     backups.continuous = following
         .map(|backup| progress(observer, backup, now))
         .collect();
-    backups.room = room(cluster);
+    // The proxy reports its usage by default, and no default may delete unsaved records.
+    if observer
+        .memory
+        .get(key.uid, |it| Some(it.has_kubelet_usage))
+        == Some(true)
+    {
+        backups.room = room(cluster);
+    }
     backups
 }
 

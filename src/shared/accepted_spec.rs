@@ -14,11 +14,20 @@ use crate::names;
 pub(crate) const ACCEPTED: Annotation<Json<RivvenClusterSpec>> =
     annotations::ACCEPTED_SPEC.holding();
 
-/// Returns the accepted spec, which is recorded on the StatefulSet.
+/// Returns the accepted spec, which is recorded on the StatefulSet. While an expansion replaces that, the
+/// brokers serve, and the copy on the ConfigMap counts.
 pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
     let name = names::stateful_set(cluster.name);
-    let set = caches.stateful_sets.get(cluster.namespace, &name)?;
-    set.annotations().load(ACCEPTED).filter(is_within_limits)
+    let accepted = match caches.stateful_sets.get(cluster.namespace, &name) {
+        Some(set) => set.annotations().load(ACCEPTED),
+        None => caches
+            .config_maps
+            .get(cluster.namespace, &names::config_map(cluster.name))
+            .filter(|map| map.annotations().has(annotations::REPLACED))?
+            .annotations()
+            .load(ACCEPTED),
+    };
+    accepted.filter(is_within_limits)
 }
 
 /// Brokers that replicate enforce retention themselves.

@@ -80,7 +80,24 @@ pub(crate) async fn blocks_topic_changes(
     }
 }
 
-/// Fails unless the broker accepts writes, or has no canary.
+/// Returns true if the proxy refuses all records after an I/O error. Freeing space is safe then, and the
+/// replacement of the pod may wait for it.
+fn proxy_refuses_records(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    topic: &CanaryTopic,
+) -> bool {
+    // The report may be that of an earlier pod, which is harmless if this one is guarded too.
+    let is_guarded = broker_pod(&observer.caches, ObjectKey::of(cluster), 0)
+        .is_some_and(|pod| pod.annotations().has(annotations::DISK_GUARD));
+    let disk = observer
+        .brokers
+        .proxy_health(&topic.address)
+        .and_then(|it| it.disk);
+    is_guarded && disk.is_some_and(|it| it.io_error.is_some())
+}
+
+/// Fails unless the broker accepts writes, gets none from its proxy, or has no canary.
 pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), StepError> {
     let recorded = recorded(cluster);
     if !recorded.created {
@@ -89,6 +106,9 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     let Some(topic) = topic(&ctx.observer, cluster).await else {
         return Ok(());
     };
+    if proxy_refuses_records(&ctx.observer, cluster, &topic) {
+        return Ok(());
+    }
     if let Some(refusal) = recorded
         .refusal
         .filter(|refusal| refusal.container == topic.container_id)

@@ -2,6 +2,7 @@
 
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Summary;
+use rivven_fsm::later;
 use rivven_fsm::{Reason, topic as fsm};
 
 use super::access::tenants::is_withheld;
@@ -104,7 +105,11 @@ pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
         .iter()
         .copied()
         .find(|it| code == Some(it.as_str()));
-    summary.all_ready = status.ready_replicas == status.replicas;
+    summary.all_ready = status.ready_replicas == status.replicas && status.replicas != Some(0);
+    summary.proxy_refuses_records = status
+        .conditions
+        .iter()
+        .any(|it| it.type_ == later::ConditionType::RecordsAccepted.as_str());
     summary
 }
 

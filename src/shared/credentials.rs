@@ -105,9 +105,12 @@ pub(crate) async fn running_credentials(
 ) -> Credentials {
     let Observer { caches, reader, .. } = observer;
     let spec = || {
-        let set = caches
+        let Some(set) = caches
             .stateful_sets
-            .get(cluster.namespace, &names::stateful_set(cluster.name))?;
+            .get(cluster.namespace, &names::stateful_set(cluster.name))
+        else {
+            return super::accepted_spec::accepted_spec(caches, cluster);
+        };
         let template = set
             .spec
             .as_ref()?

@@ -96,7 +96,7 @@ pub const ALERTS: &[(&str, &[Alert])] = &[
                 expr: r#"max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"}) == 1"#,
                 wait: "0m",
                 summary: "Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes",
-                description: "Raise storage.size or restart the broker. Delete no records before that.",
+                description: "Its disk is full or fails. Raise storage.size, and read the cluster's status before you delete records.",
                 section: "a-disk-is-full",
                 fires: &[
                     r#"rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="WritesRefused"} 1"#,

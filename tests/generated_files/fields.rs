@@ -146,7 +146,9 @@ fn restarts(field: &Field<'_>) -> String {
     match field.path.trim_start_matches("spec.") {
         "resources" => "only if CPU and memory cannot be resized in place",
         // These fields stop brokers without changing the pod template.
-        "storage.size" | "storage.autoExpand" => "0.0.22 stops while its volume grows",
+        "storage.size" | "storage.autoExpand" => {
+            "0.0.22 without its proxy stops while its volume grows"
+        }
         "auth" | "config" => "see each field",
         "auth.mode" | "auth.rbac.names" => "",
         "auth.rbac" | "auth.rbac.enabled" => "yes, except 0.0.22 with `scram`",

@@ -66,7 +66,7 @@ const SUBJECTS: &[(&str, &str)] = &[
          StaleVolume StoppedToGrow StorageClassChangeRefused \
          StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
          VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
-         VolumeRepaired VolumeUnchecked WritesRefused",
+         DiskFull WriteFailed VolumeNotAdopted VolumeRepaired VolumeUnchecked WritesRefused",
     ),
     (
         "Lost records",

@@ -3,7 +3,7 @@
 use rivven_sim::{Behaviour, VolumeBehaviour};
 use serde_json::{Value, json};
 
-use crate::one_broker::{close_windows, message, reports, restart_operator, running};
+use crate::one_broker::{close_windows, message, reports, restart_operator, running, unguarded};
 use crate::support::{
     CLUSTERS, SETS, World, as_wanted, assert_phase, change, cluster, condition, over, pods, ready,
     restarted, status, until,
@@ -106,7 +106,7 @@ async fn the_broker_keeps_running_if_its_new_pod_becomes_forbidden_after_the_che
         (json!({ "config": { "logLevel": "debug" } }), "EvictionHeld"),
         (json!({ "storage": { "size": "2Gi" } }), "StepFailed"),
     ] {
-        let world = running().await;
+        let world = unguarded().await;
         close_windows(&world).await;
         change(&world, &spec);
         reports(&world, "OutsideMaintenanceWindow").await;
@@ -264,7 +264,7 @@ mod long {
             (VolumeBehaviour::Stuck, 960, "overdue"),
             (VolumeBehaviour::Failing, 960, "overdue"),
         ] {
-            let mut world = running().await;
+            let mut world = unguarded().await;
             world.sim.volumes(storage);
             change(&world, &json!({ "storage": { "size": "2Gi" } }));
             world.pass(seconds - 120).await;
@@ -287,7 +287,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn a_broker_with_a_full_disk_stays_stopped_while_its_expansion_is_pending() {
-        let world = running().await;
+        let world = unguarded().await;
         world.sim.volumes(VolumeBehaviour::Failing);
         change(&world, &json!({ "storage": { "size": "2Gi" } }));
         world.pass(960).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_fsm::cluster::canary;
-use rivven_sim::{Behaviour, Fault, VolumeBehaviour};
+use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
 
 use crate::level::cases;
@@ -28,7 +28,6 @@ fn manifest() -> Value {
 fn operator() -> World {
     let mut world: World = World::new(1);
     world.resync = Duration::from_mins(5);
-    world.sim.volumes(VolumeBehaviour::Offline);
     world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
     world.start(|_| {});
     world
@@ -37,6 +36,16 @@ fn operator() -> World {
 pub async fn running() -> World {
     let world = operator();
     world.apply(manifest());
+    ready(&world, 1).await.unwrap();
+    world
+}
+
+/// Like [`running`], without the proxy that guards the disk.
+pub async fn unguarded() -> World {
+    let world = operator();
+    let mut cluster = manifest();
+    cluster["spec"]["sidecars"] = json!({ "proxyDisabled": true });
+    world.apply(cluster);
     ready(&world, 1).await.unwrap();
     world
 }
@@ -168,7 +177,7 @@ async fn expansion_and_restarts_ignore_maintenance_windows_once_writes_are_refus
         json!({ "storage": { "size": "2Gi" } }),
         json!({ "config": { "logLevel": "debug" } }),
     ] {
-        let world = running().await;
+        let world = unguarded().await;
         close_windows(&world).await;
         let before = pods(&world);
         change(&world, &spec);
@@ -327,7 +336,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_write_is_reported_and_nothing_expires_until_the_broker_has_restarted() {
-        let mut world = running().await;
+        let mut world = unguarded().await;
         world.apply(topic_of_x(
             "orders",
             &json!({ "config": { "retentionMs": 1000 } }),
@@ -431,7 +440,7 @@ mod long {
             ],
         );
 
-        let world = running().await;
+        let world = unguarded().await;
         fill_disk(&world).await;
         shows(
             &world,
@@ -442,7 +451,7 @@ mod long {
             ],
         );
 
-        let world = running().await;
+        let world = unguarded().await;
         close_windows(&world).await;
         change(&world, &json!({ "storage": { "size": "2Gi" } }));
         world.pass(5).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::level::{assert_enough, cases};
+use crate::one_broker::unguarded;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::play::differ_nowhere;
@@ -137,11 +138,8 @@ async fn a_manually_expanded_volume_is_left_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_released_broker_is_stopped_while_its_volume_grows() {
-    let (world, _) = serving::<Fleet>(
-        &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
-    )
-    .await;
+async fn a_broker_without_the_proxy_is_stopped_while_its_volume_grows() {
+    let world = unguarded().await;
     let before = pods(&world);
     world.sim.volumes(VolumeBehaviour::Offline);
     size(&world, "2Gi");
@@ -151,11 +149,8 @@ async fn a_released_broker_is_stopped_while_its_volume_grows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_released_broker_stays_stopped_while_the_storage_retries_the_resize() {
-    let (world, _) = serving::<Fleet>(
-        &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
-    )
-    .await;
+async fn a_broker_without_the_proxy_stays_stopped_while_the_storage_retries_the_resize() {
+    let world = unguarded().await;
     world.sim.volumes(VolumeBehaviour::Failing);
     size(&world, "2Gi");
     until_reason(&world, "VolumeResizeFailed").await;

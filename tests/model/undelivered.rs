@@ -207,6 +207,20 @@ async fn sinks_that_share_a_group_and_a_topic_are_reported_and_keep_running() {
     assert_eq!(["p", "q"].map(shared), ["", ""]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn usage_from_the_proxy_never_ends_the_wait_for_a_backup() {
+    let world = with_failing_backup(World::new(1)).await;
+    world.fleet.proxy().disk.lock().unwrap().used = Some(10 << 30);
+    pass(&world, 0).await;
+    pass(&world, 0).await;
+    assert_has(
+        &reported(&world, (CLUSTERS, "x"), "VolumesFilling"),
+        "100 % full",
+    );
+    assert_has(&held(&world), "WaitingForBackup");
+    assert_eq!(records(&world), 15);
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;
@@ -325,7 +339,7 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn retention_waits_for_a_continuous_backup_until_it_has_caught_up() {
         let mut world = with_failing_backup(World::new(1)).await;
-        assert_has(&held(&world), "its usage is not known");
+        assert_has(&held(&world), "no kubelet reports its usage");
         assert_idle(&mut world).await;
         assert_eq!(records(&world), 15);
 

@@ -113,7 +113,7 @@ async fn segments_are_no_longer_reported_as_too_large_after_auto_expansion() {
 /// The volume has grown since the measurement, and another expansion would stop the broker again.
 #[tokio::test(start_paused = true)]
 async fn usage_from_before_a_broker_was_stopped_is_discarded() {
-    let spec = json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } });
+    let spec = json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyDisabled": true }, "storage": { "size": "1Gi" } });
     let (world, kubelet, _) = serving::<Fleet>(&spec).await;
     kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
     until(&world, "90 %", |status| used(status)[0] == "90%").await;
@@ -174,7 +174,7 @@ async fn topics_do_not_wait_for_a_blocked_auto_expansion() {
     ] {
         let storage =
             json!({ "size": "1Gi", "storageClassName": class, "autoExpand": { "max": "9Gi" } });
-        let spec = json!({ "replicas": 1, "version": "0.0.22", "storage": storage, "maintenanceWindows": windows });
+        let spec = json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyDisabled": true }, "storage": storage, "maintenanceWindows": windows });
         let (world, kubelet, _) = serving::<Fleet>(&spec).await;
         kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
         until(&world, why, |status| status["reason"] == why).await;
@@ -287,7 +287,7 @@ mod long {
     async fn a_released_broker_is_stopped_for_auto_expansion_only_if_the_storage_can_expand() {
         let spec = |class: &str| {
             let storage = json!({ "size": "1Gi", "storageClassName": class, "autoExpand": { "max": "99Gi" } });
-            json!({ "replicas": 1, "version": "0.0.22", "storage": storage })
+            json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyDisabled": true }, "storage": storage })
         };
         let (world, kubelet, _) = serving::<Fleet>(&spec("")).await;
         world.sim.volumes(VolumeBehaviour::Offline);

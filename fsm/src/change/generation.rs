@@ -24,10 +24,12 @@ pub enum Feature {
     Workarounds,
     /// A launcher raises the broker's limit of open files, and the proxy sees the names of the segments.
     Launcher,
+    /// The proxy keeps a reserve of free space, and forwards no record after an I/O error.
+    DiskGuard,
 }
 
 /// The generations from the second on, each with the risk of lacking it. `None`: not worth a restart.
-const LATER: [(Feature, Option<&str>); 7] = [
+const LATER: [(Feature, Option<&str>); 8] = [
     (
         Feature::SkipsReplay,
         Some(
@@ -61,6 +63,12 @@ const LATER: [(Feature, Option<&str>); 7] = [
         Feature::Launcher,
         Some(
             "the broker can run out of open files and then start without a topic, and readers and backups fall behind under load",
+        ),
+    ),
+    (
+        Feature::DiskGuard,
+        Some(
+            "a full disk can lose acknowledged records, and each volume expansion stops the broker",
         ),
     ),
 ];

@@ -59,6 +59,18 @@ impl Candidate {
         }
     }
 
+    /// While no volume exists or is being provisioned, the earlier storage settings restrict nothing.
+    #[must_use]
+    pub fn without_volumes(mut self, has_no_volume: bool) -> Self {
+        if let Some(accepted) = self.accepted.as_mut().filter(|_| has_no_volume) {
+            accepted.storage_bytes = self.requested.storage_bytes;
+            accepted
+                .storage_class
+                .clone_from(&self.requested.storage_class);
+        }
+        self
+    }
+
     /// A cluster that has never formed has no records, so a single broker of any version may replace
     /// it. Only its volumes still restrict the spec. `has_history`: an annotation or a pod shows that the
     /// volumes may have served.
@@ -238,7 +250,7 @@ fn storage_class_changes(c: &Candidate) -> Option<String> {
     changed(c, |now, requested| {
         (requested.storage_class != now.storage_class).then(|| {
             format!(
-                "storage.storageClassName was changed from {:?} to {:?}, which does not move data: set it back",
+                "storage.storageClassName was changed from {:?} to {:?}, which does not move data: set it back, or see docs/run/move-volume.md",
                 now.storage_class, requested.storage_class
             )
         })

@@ -12,7 +12,6 @@ use super::step::Step;
 /// Updates an observation as if the step had succeeded. Kubernetes has not reacted yet: an evicted pod
 /// is terminating, and has not been replaced.
 pub fn apply(seen: &mut Observation, operations: &mut Operations, step: &Step) {
-    let now = seen.seen_at;
     match step {
         Step::AddFinalizer => seen.finalizer = true,
         Step::RemoveFinalizer => seen.finalizer = false,
@@ -60,10 +59,7 @@ pub fn apply(seen: &mut Observation, operations: &mut Operations, step: &Step) {
         Step::RecordEmpty { claim, since, .. } => {
             edit(named(seen, claim), |it| it.empty_since = *since);
         }
-        Step::ExpandVolume { claim, bytes, .. } => edit(named(seen, claim), |it| {
-            (it.requested, it.asked, it.asked_at) = (*bytes, Some(*bytes), Some(now));
-            it.resize = Resize::NotReported;
-        }),
+        Step::ExpandVolume { claim, bytes, .. } => expand(seen, operations, claim, *bytes),
         Step::Bootstrap { founder } => {
             set_members(seen, &(0..seen.replicas).collect(), &BTreeSet::new());
             set_leader(seen, *founder);
@@ -118,9 +114,28 @@ pub fn members(seen: &Observation) -> (BTreeSet<u32>, BTreeSet<u32>) {
     reported.unwrap_or_default()
 }
 
+fn expand(seen: &mut Observation, operations: &mut Operations, claim: &str, bytes: u64) {
+    let now = seen.seen_at;
+    let is_online = seen
+        .stateful_set
+        .as_ref()
+        .is_some_and(|set| set.replicas > 0);
+    edit(operations.disk.as_mut(), |it| {
+        it.is_asked_online = is_online;
+    });
+    edit(named(seen, claim), |it| {
+        it.requested = bytes;
+        it.asked = Some(bytes);
+        it.asked_at = Some(now);
+        it.resize = Resize::NotReported;
+    });
+}
+
 fn apply_stateful_set(seen: &mut Observation, operations: &mut Operations) {
     set_presence(seen, Object::StatefulSet, Presence::Current);
+    operations.provisioning.is_edited = false;
     if seen.stateful_set.is_none() {
+        operations.provisioning.has_other_class = false;
         operations.rebuild.creates_placeholders = operations.rebuild.stage != Stage::Off;
     }
     let running = seen.brokers.iter().filter(|broker| broker.pod.is_some());

@@ -7,6 +7,7 @@ use crate::reason::Reason;
 /// The status and annotations of a cluster. The default is a cluster that has neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Summary {
     pub phase: Option<Phase>,
     pub reason: Option<Reason>,
@@ -17,11 +18,13 @@ pub struct Summary {
     pub rebuild: Stage,
     /// A rebuild may have lost records, and no user has acknowledged that.
     pub lost_in_rebuild: bool,
+    /// The proxy refuses records, so freeing space cannot make the broker lose any.
+    pub proxy_refuses_records: bool,
 }
 
 impl Summary {
     /// Whether topics and connects may use the cluster. It must be Ready, or have all brokers ready
-    /// and only be waiting for a restart, a resize or a volume expansion.
+    /// and only be waiting for a restart, a resize, a volume expansion or free space.
     ///
     /// Such a wait can take days, and must not stop retention while a disk fills.
     pub fn serves(&self) -> bool {
@@ -38,12 +41,19 @@ impl Summary {
                 Reason::ResizeDeferred,
             ]),
             Some(Phase::Scaling) => waits_for(&[
+                Reason::VolumesGrowing,
+                Reason::ReplacingStatefulSet,
+                Reason::WaitingForDeletion,
                 Reason::OutsideMaintenanceWindow,
                 Reason::Applying,
                 Reason::RevisionUnknown,
             ]),
             Some(Phase::Degraded) => {
-                waits_for(&[Reason::VolumeCannotExpand, Reason::QuotaExceeded])
+                waits_for(&[
+                    Reason::VolumeCannotExpand,
+                    Reason::QuotaExceeded,
+                    Reason::VolumeResizeFailed,
+                ]) || (self.proxy_refuses_records && waits_for(&[Reason::WritesRefused]))
             }
             _ => false,
         }

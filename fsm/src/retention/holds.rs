@@ -179,7 +179,7 @@ impl Holds {
         let late = select(&self.waiting, topic).filter(|(_, wait)| is_late(wait));
         let waiting = late.map(|(topic, wait)| {
             let end = match wait.room {
-                Room::Unknown => ", even if the volume fills, because its usage is not known",
+                Room::Unknown => ", even if the volume fills, because no kubelet reports its usage",
                 Room::Enough | Room::Filling => ", or the volume is filling",
             };
             format!("expired records of topic {topic} are kept until the continuous backup {} has saved them{end}", wait.backup)

@@ -405,3 +405,40 @@ fn auto_expansion_converges_in_any_order_of_events() {
     println!("disks that fill: runs: {runs}, growths: {growths}");
     assert!(growths > runs / 2, "{growths}");
 }
+
+/// Random sequences rarely let an expansion stall for long enough.
+#[test]
+fn a_stalled_expansion_stops_the_broker_once_in_any_order_of_events() {
+    let start = Run::<Cluster>::after(&[RELEASED, SETTLE]);
+    for seed in 0..60 {
+        let mut random = Random(seed.into());
+        let mut run = start.clone();
+        let driver = seed % 5;
+        let is_closed = seed % 3 > 0;
+        let is_full = seed % 3 == 2;
+        run.script(&[
+            ("the driver becomes one of kind {n}", driver),
+            ("storage.size grows", 0),
+        ]);
+        run.script(
+            is_closed
+                .then_some(("the maintenance window closes", 0))
+                .as_slice(),
+        );
+        run.script(is_full.then_some(("the disk fills", 0)).as_slice());
+        for _ in 0..6 {
+            for _ in 0..20 {
+                run.random_round(&mut random);
+            }
+            run.turn(Turn::Minutes(16));
+        }
+        run.assert_safe(format_args!("seed {seed}"));
+        let is_stopped = driver < 3 && (is_full || !is_closed);
+        assert_eq!(
+            run.world.pods_created,
+            1 + u32::from(is_stopped),
+            "seed {seed}"
+        );
+        assert!(run.world.serves(0), "seed {seed}");
+    }
+}

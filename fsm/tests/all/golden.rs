@@ -201,7 +201,7 @@ fn online_expansion_restarts_no_broker() {
 #[test]
 fn offline_expansion_stops_the_broker() {
     let mut trace = Trace::default();
-    let mut run = released();
+    let mut run = Run::after(&[RELEASED, SETTLE, ("proxyDisabled is toggled", 0), SETTLE]);
     trace.play(&mut run, &[STORAGE], 14);
     assert_capacity(&run, 2 * GIB);
     trace.is_golden("cluster-storage-growth-offline.txt");

@@ -53,6 +53,24 @@ pub(crate) struct ProxyHealth {
     pub transactions: bool,
     pub aborted_ranges: Option<AbortedRanges>,
     pub losses: Vec<String>,
+    /// `None`: the proxy does not guard the disk.
+    pub disk: Option<DiskHealth>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct DiskHealth {
+    pub full: bool,
+    pub io_error: Option<String>,
+    /// `None`: the file system reports no size.
+    pub usage: Option<DiskUsage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DiskUsage {
+    pub used_bytes: u64,
+    pub available_bytes: u64,
 }
 
 impl ProxyHealth {
@@ -63,6 +81,9 @@ impl ProxyHealth {
             .take(MAX_LOSSES)
             .map(|it| one_line(it))
             .collect();
+        if let Some(disk) = &mut self.disk {
+            disk.io_error = disk.io_error.as_deref().map(one_line);
+        }
         if let Some(ranges) = &mut self.aborted_ranges {
             ranges.topic = ranges.topic.as_deref().map(one_line);
         }

@@ -59,8 +59,12 @@ impl Brokers {
         let since = unhealthy.map_or_else(Instant::now, |cached| cached.since);
         let cached = match probe(self, address, container_id, inquiry).await {
             Ok(answer @ Answer::Reported { healthy: true, .. }) => {
-                let has_proxy = known.proxy.lock().is_some();
-                let ttl = if has_proxy { PROXY_TTL } else { RESPONSE_TTL };
+                let ttl = match &*known.proxy.lock() {
+                    // The status should show soon that a pause has ended.
+                    Some(proxy) if proxy.disk.as_ref().is_some_and(|it| it.full) => RECENT,
+                    Some(_) => PROXY_TTL,
+                    None => RESPONSE_TTL,
+                };
                 Cached::answer(container_id, answer, ttl)
             }
             // An unhealthy broker may recover at any moment.

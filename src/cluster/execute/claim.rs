@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use rivven_fsm::cluster::{Restored, quantity};
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::APPLICATION;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
+use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
 
 /// Every request names the uid, so that it cannot change a newer claim of the same name.
@@ -62,6 +63,13 @@ impl Claim<'_> {
         ensure_size_not_requested(self.executor, self.cluster.namespace, view, name, bytes).await?;
         let mut patch = self.size_patch(bytes);
         let asked = &mut patch["metadata"]["annotations"];
+        let is_online = view.operations.disk.is_some()
+            && view
+                .observation
+                .stateful_set
+                .as_ref()
+                .is_some_and(|set| set.replicas > 0);
+        *asked = annotations::ASKED_ONLINE.patch(is_online.then_some(&true));
         asked.store(annotations::ASKED, &bytes);
         asked.store(annotations::ASKED_AT, &(now, SecondsFormat::Secs));
         let done = format!("{} requested for volume claim {name}", quantity(bytes));
@@ -113,10 +121,21 @@ impl Claim<'_> {
         self.patch(patch, done).await
     }
 
-    pub(super) async fn delete(&self) -> StepResult {
-        self.executor
-            .delete::<PersistentVolumeClaim>(self.cluster.namespace, self.name, self.uid, None)
-            .await?;
+    pub(super) async fn delete(&self, view: &ClusterView) -> StepResult {
+        // The `resourceVersion` closes the race with a provisioner that has just begun its work.
+        let params = DeleteParams::default().preconditions(Preconditions {
+            uid: Some(self.uid.to_owned()),
+            resource_version: view
+                .operations
+                .provisioning
+                .unprovisioned
+                .get(self.name)
+                .cloned(),
+        });
+        let api = self
+            .executor
+            .api::<PersistentVolumeClaim>(self.cluster.namespace);
+        conflict_if_gone(api.delete(self.name, &params).await)?;
         Ok(format!("volume claim {} deleted", self.name))
     }
 

@@ -128,7 +128,7 @@ async fn run_step(
         Step::RecordGrowth { claim, uid, bytes } => volume(claim, uid).record_growth(*bytes).await,
         Step::RecordEmpty { claim, uid, since } => volume(claim, uid).record_empty(*since).await,
         Step::KeepVolume { claim, uid } => volume(claim, uid).keep().await,
-        Step::DeleteVolume { claim, uid } => volume(claim, uid).delete().await,
+        Step::DeleteVolume { claim, uid } => volume(claim, uid).delete(view).await,
         Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
         Step::CreateCanary { container } => {
             create_canary(executor, cluster, view, brokers, container).await

@@ -62,6 +62,8 @@ pub(crate) struct LiveCluster<'a> {
     pub keeps_storage_class: bool,
     /// The capacity of the largest volume.
     pub provisioned_bytes: Option<u64>,
+    /// The storage class or size was edited, and no volume exists or is being provisioned.
+    pub may_correct_storage: bool,
     pub rebuild: Stage,
     /// Without its proxy, the broker may show aborted records.
     pub has_aborted_records: bool,
@@ -92,7 +94,17 @@ pub(crate) async fn read<'a>(
     let copy = own_map.filter(|_| !claims.is_empty() || rebuild != Stage::Off);
     let history = own_set.or(copy).map(history::read).unwrap_or_default();
     let moves = cluster.annotations().load(annotations::MOVES);
+    let may_correct_storage = match &history.accepted {
+        Some(accepted)
+            if rebuild == Stage::Off && is_storage_edited(&accepted.spec, &cluster.spec) =>
+        {
+            claims.iter().all(|it| pod::is_unprovisioned(it))
+                && !Box::pin(has_foreign_claim(observer, key, accepted.spec.replicas)).await?
+        }
+        _ => false,
+    };
     Ok(LiveCluster {
+        may_correct_storage,
         cluster,
         key,
         is_first_attempt,
@@ -117,6 +129,36 @@ pub(crate) async fn read<'a>(
         live_set,
         config_map,
     })
+}
+
+pub(super) fn is_storage_edited(before: &RivvenClusterSpec, after: &RivvenClusterSpec) -> bool {
+    before.storage.size != after.storage.size
+        || before.storage.storage_class_name != after.storage.storage_class_name
+}
+
+/// A claim that was created by hand lacks the labels by which the cache selects.
+async fn has_foreign_claim(
+    observer: &Observer,
+    key: ObjectKey<'_>,
+    replicas: u32,
+) -> Result<bool, ObserveError> {
+    for ordinal in 0..replicas {
+        let name = names::claim(key.name, ordinal);
+        let pod = broker_pod(&observer.caches, key, ordinal);
+        let is_foreign = match observer.caches.claims.get(key.namespace, &name) {
+            Some(claim) => !has_label(&claim.metadata, names::CLUSTER_UID, key.uid),
+            None if pod.is_some_and(|it| pod::facts(&it).has_started() == Some(true)) => true,
+            None => observer
+                .reader
+                .get::<PersistentVolumeClaim>(key.namespace, &name)
+                .await?
+                .is_some(),
+        };
+        if is_foreign {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 pub(crate) fn has_aborted_records(caches: &Caches, key: ObjectKey<'_>) -> bool {
@@ -163,7 +205,10 @@ fn keeps_storage_class(caches: &Caches, cluster: &RivvenCluster, set: Option<&Va
     !claims.is_empty() && classes.all(|class| class == Some(requested))
 }
 
-fn own_claims(caches: &Caches, cluster: ObjectKey<'_>) -> Vec<Arc<PersistentVolumeClaim>> {
+pub(super) fn own_claims(
+    caches: &Caches,
+    cluster: ObjectKey<'_>,
+) -> Vec<Arc<PersistentVolumeClaim>> {
     caches
         .claims
         .select_by_metadata(cluster.namespace, |claim| {

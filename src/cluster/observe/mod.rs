@@ -6,6 +6,7 @@ pub(crate) mod canary;
 pub(super) mod cluster;
 pub(crate) mod conditions;
 pub(super) mod dependents;
+pub(super) mod disk;
 mod external;
 pub(crate) mod live;
 pub(super) mod monitor;

@@ -6,9 +6,11 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
 use rivven_fsm::cluster::{self as fsm, Claim};
 
-use super::cluster::LiveCluster;
+use super::cluster::{LiveCluster, is_storage_edited, own_claims};
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::cluster::rejections;
 use crate::k8s::caches::Caches;
@@ -21,6 +23,9 @@ use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
+
+/// How often the proxy is asked whether a full disk has space again.
+const WHILE_FULL: Duration = Duration::from_secs(10);
 
 /// Returns the brokers, also those that do not exist yet, with rejections, unwatched claims and usage.
 pub(crate) async fn with_volumes(
@@ -36,6 +41,7 @@ pub(crate) async fn with_volumes(
     add_rejections(&observer.memory, &mut brokers, storage_bytes);
     if owner.has_finalizer() && in_force.is_some() && owner.deletion().is_none() {
         find_claims(&observer.reader, owner, &mut brokers, spec.replicas).await?;
+        find_mounted_claims(observer, owner, &mut brokers).await?;
     }
     measure_volumes(
         observer,
@@ -45,6 +51,13 @@ pub(crate) async fn with_volumes(
         now,
     )
     .await;
+    let is_measured = brokers
+        .iter()
+        .flat_map(|it| &it.claim)
+        .any(|it| it.usage.known().is_some());
+    observer
+        .memory
+        .update(owner.key.uid, |it| it.has_kubelet_usage = is_measured);
     Ok(brokers)
 }
 
@@ -90,6 +103,58 @@ async fn find_claims(
     Ok(())
 }
 
+/// Finds the uncached claims on which brokers have started. An idle cluster must make no request, so each is
+/// read once for a pod, whose claim cannot be replaced, and again when the spec changes.
+async fn find_mounted_claims(
+    observer: &Observer,
+    owner: &LiveCluster<'_>,
+    brokers: &mut [fsm::Broker],
+) -> Result<(), ObserveError> {
+    let adopts =
+        owner.cluster.annotations().load(annotations::ADOPT_VOLUMES) && !owner.cluster.spec.paused;
+    let before = observer
+        .memory
+        .update(owner.key.uid, |it| std::mem::take(&mut it.mounted_claims));
+    for broker in brokers.iter_mut().filter(|it| it.claim.is_none()) {
+        let Some(pod) = broker
+            .pod
+            .as_ref()
+            .filter(|it| it.has_started() == Some(true))
+        else {
+            continue;
+        };
+        let read_for = (pod.uid.clone(), owner.cluster.metadata.generation);
+        broker.claim = match before.get(&read_for) {
+            Some(claim) if !adopts => claim.clone(),
+            _ => unwatched_claim(&observer.reader, owner.key, broker.ordinal).await?,
+        };
+        observer.memory.update(owner.key.uid, |it| {
+            it.mounted_claims.insert(read_for, broker.claim.clone())
+        });
+    }
+    Ok(())
+}
+
+/// Compares the claim template and the claims with the spec in force.
+pub(crate) fn provisioning(
+    caches: &Caches,
+    live: &LiveCluster<'_>,
+    spec: &RivvenClusterSpec,
+) -> fsm::Provisioning {
+    let mut found = fsm::Provisioning::default();
+    found.has_other_class = live.own_set().is_some_and(|set| {
+        let class = &set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"];
+        class.as_str().unwrap_or_default() != spec.storage.storage_class_name
+    });
+    found.is_edited = live.may_correct_storage && is_storage_edited(&live.running().spec, spec);
+    found.unprovisioned = own_claims(caches, live.key)
+        .iter()
+        .filter(|it| pod::is_unprovisioned(it))
+        .filter_map(|it| Some((it.name_any(), it.resource_version()?)))
+        .collect();
+    found
+}
+
 /// Reads volume usage from the kubelets, if permitted. `needed`: automatic expansion is enabled.
 async fn measure_volumes(
     observer: &Observer,
@@ -99,8 +164,7 @@ async fn measure_volumes(
     now: DateTime<Utc>,
 ) {
     let Some(kubelets) = &observer.kubelets else {
-        let why =
-            "volume usage is not collected: volumeFigures.enabled of the operator's chart is false";
+        let why = "no proxy reports it, and volumeFigures.enabled of the operator's chart is false";
         for claim in brokers
             .iter_mut()
             .filter_map(|broker| broker.claim.as_mut())
@@ -122,7 +186,11 @@ async fn measure_volumes(
 }
 
 /// Returns the requeue interval for unwatched state: disk usage, and why a pod is not created.
-pub(crate) fn poll_interval(observer: &Observer, seen: &fsm::Observation) -> Option<Duration> {
+pub(crate) fn poll_interval(
+    observer: &Observer,
+    seen: &fsm::Observation,
+    disk: Option<&fsm::GuardedDisk>,
+) -> Option<Duration> {
     let runs = seen.brokers.iter().any(|broker| broker.pod.is_some());
     let measured = observer
         .kubelets
@@ -131,6 +199,7 @@ pub(crate) fn poll_interval(observer: &Observer, seen: &fsm::Observation) -> Opt
         .filter(|_| runs);
     measured
         .into_iter()
+        .chain(disk.is_some_and(|it| it.is_full).then_some(WHILE_FULL))
         .chain(events_poll_interval(&observer.memory, seen))
         .min()
 }

@@ -51,6 +51,9 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     }
     if has_workarounds(generation, input) {
         pod.annotate(annotations::WORKAROUNDS, &true);
+        if generation.has(Feature::DiskGuard) {
+            pod.annotate(annotations::DISK_GUARD, &true);
+        }
         // Its journal of aborted transactions must live as long as their records. No topic begins with a dot.
         let mut data_dir = DATA_DIR.to_owned();
         if generation.has(Feature::Launcher) {

@@ -56,6 +56,9 @@ pub(crate) fn request(known: Known<'_>, live: &LiveCluster<'_>) -> Request {
 
 /// Volumes cannot shrink, and that must not hold back the rest of a reverted commit.
 fn keep_size(live: &LiveCluster<'_>, size: &mut String) -> Option<String> {
+    if live.may_correct_storage {
+        return None;
+    }
     // Earlier releases refused the whole spec. To apply it at their upgrade could restart a broker.
     let accepted = live
         .history

@@ -156,7 +156,9 @@ impl Workload for BrokerPods<'_> {
             ..admission::candidate(self.known, self.live, self.reports, proposal)
         };
         fsm::admit(
-            &candidate.restarting_if_never_formed(&self.reports.brokers, self.live.has_history),
+            &candidate
+                .restarting_if_never_formed(&self.reports.brokers, self.live.has_history)
+                .without_volumes(self.live.may_correct_storage),
         )
     }
 

@@ -14,7 +14,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use rivven_fsm::Kind;
 
-use crate::k8s::pod::{APPLICATION, RESTARTED, REVISION, SELECTED_NODE};
+use crate::k8s::pod::{APPLICATION, PROVISIONER, RESTARTED, REVISION, SELECTED_NODE};
 use crate::names;
 
 /// The labels that the operator reads.
@@ -194,11 +194,14 @@ pub(crate) fn outline(meta: &ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// Returns the [`outline`] with the operator's annotations and the two of Kubernetes that it reads.
+/// Returns the [`outline`] with the operator's annotations and those of Kubernetes that it reads.
 fn with_annotations(meta: &ObjectMeta) -> ObjectMeta {
     let kept = meta.annotations.iter().flatten();
     let kept = kept.filter(|(key, _)| {
-        key.starts_with(names::PREFIX) || *key == RESTARTED || *key == SELECTED_NODE
+        key.starts_with(names::PREFIX)
+            || *key == RESTARTED
+            || *key == SELECTED_NODE
+            || PROVISIONER.contains(&key.as_str())
     });
     ObjectMeta {
         annotations: Some(kept.map(|(k, v)| (k.clone(), v.clone())).collect()),

@@ -431,6 +431,12 @@ impl Inner {
         {
             return Some(Response::Error { message });
         }
+        if matches!(request, Request::Publish { .. })
+            && let Some(error) = self.proxy.io_error(&self.pod(address)?)
+        {
+            let message = format!("STORAGE_ERROR: {error}");
+            return Some(Response::Error { message });
+        }
         // Do not count requests for the canary topic. Tests observe them through the canary's records.
         if let Request::CreateTopic { name: topic, .. }
         | Request::GetMetadata { topic }
@@ -774,7 +780,7 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             fleet.proxy.status(&fleet.sim).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
             json!({
-                "proxy": fleet.reports.lock().unwrap().get("proxy"),
+                "proxy": fleet.proxy.health(&fleet.sim, &pod, json!(fleet.reports.lock().unwrap().get("proxy"))),
                 "status": "healthy", "node_id": 1, "node_id_str": address.pod, "is_leader": true, "leader_id": 1,
                 "cluster_mode": false,
             })

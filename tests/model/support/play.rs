@@ -175,7 +175,7 @@ pub const CLUSTERED: [Operation; 5] = [
     of_three("deletion", || None, (3, 0)),
 ];
 
-/// Operations on a released broker, which runs alone. Its volume grows while it is stopped.
+/// Operations on a released broker, which runs alone.
 pub const ALONE: [Operation; 4] = [
     to_cluster("rollout", one, || Some(louder()), (1, 1)),
     to_cluster("storage", one, || Some(larger()), (1, 1)),
@@ -237,7 +237,7 @@ impl Stocked for Clustered {
 
 impl Stocked for Fleet {
     async fn stock(world: &World<Self>) {
-        world.sim.volumes(VolumeBehaviour::Offline);
+        world.sim.volumes(VolumeBehaviour::AttachedOnly);
     }
 
     async fn missing(_: &World<Self>) -> usize {

@@ -1,10 +1,11 @@
-//! A fake of the proxy that checks logins, and of the kubelet that mounts its policy.
+//! A fake of the proxy that checks logins and guards the disk, and of the kubelet that mounts its policy.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
 use rivven_broker_client::access::{Mode, Policy, hash};
+use rivven_operator::api::quantity::bytes;
 use rivven_protocol::{Request, Response};
 use rivven_sim::Sim;
 use rustls::ServerConfig;
@@ -32,6 +33,18 @@ pub struct Proxy {
     mounted: Mutex<Option<Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
     pub is_frozen: Mutex<bool>,
+    pub disk: Mutex<Disk>,
+}
+
+/// The disk of a broker, as its proxy measures it.
+#[derive(Default)]
+pub struct Disk {
+    /// `None`: the file system reports no size.
+    pub used: Option<u64>,
+    /// The size of a file system that the volume shares with others.
+    pub shared: Option<u64>,
+    /// The uid of the pod whose broker has met an I/O error.
+    pub failed_pod: Option<String>,
 }
 
 /// The login of one connection.
@@ -115,6 +128,34 @@ impl Proxy {
                 .map(|it| (it.policy.clone(), it.hash.clone()))
                 .unwrap_or_default(),
         )
+    }
+
+    /// Returns the error for which the proxy of this pod refuses records.
+    pub fn io_error(&self, pod: &Value) -> Option<&'static str> {
+        let disk = self.disk.lock().unwrap();
+        (pod["metadata"]["uid"] == *disk.failed_pod.as_ref()?)
+            .then_some("I/O error: No space left on device (os error 28)")
+    }
+
+    /// Adds the disk to the proxy's part of `/health`, if the proxy of this pod guards it.
+    pub fn health(&self, sim: &Sim, pod: &Value, mut report: Value) -> Value {
+        if pod["metadata"]["annotations"]["rivven.io/disk-guard"].is_null() {
+            return report;
+        }
+        report["disk"] = json!({ "ioError": self.io_error(pod) });
+        let disk = self.disk.lock().unwrap();
+        if let Some(used) = disk.used {
+            let claim = sim
+                .get(super::CLAIMS, "default", "data-rivven-x-0")
+                .unwrap();
+            let own = claim["status"]["capacity"]["storage"]
+                .as_str()
+                .and_then(bytes);
+            let available = disk.shared.or(own).unwrap().saturating_sub(used);
+            report["disk"]["full"] = json!(available < 64 << 20);
+            report["disk"]["usage"] = json!({ "usedBytes": used, "availableBytes": available });
+        }
+        report
     }
 
     /// Returns the answer of `/proxy/status`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::limits::{OpenFiles, ProxyReport};
 use crate::access::report_cluster;
 use crate::cluster::facts::{Observation, Operations};
+use crate::cluster::plan::objects;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
 use crate::facts::Jobs;
@@ -127,7 +128,7 @@ fn mention_unused_claims(
         .join(" ");
     if !names.is_empty() {
         let finding = format!(
-            "volume claims are left that no broker uses; to delete them: kubectl delete pvc -n {namespace} {names}"
+            "volume claims are left that no broker uses, and may hold records; to delete them with those records: kubectl delete pvc -n {namespace} {names}"
         );
         mention(decision, &finding);
     }
@@ -165,6 +166,13 @@ impl Findings {
                 later::ConditionType::RebootTolerated,
                 later::Reason::RebuildDelayShort,
                 risk,
+            );
+        }
+        if let Some(finding) = objects::unadopted_volumes(observed) {
+            additions.warn(
+                later::ConditionType::VolumesAdopted,
+                later::Reason::VolumeNotAdopted,
+                &finding,
             );
         }
         if let Some(files) = &self.open_files {

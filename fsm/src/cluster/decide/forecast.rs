@@ -11,6 +11,7 @@ use crate::cluster::facts::{
     Answer, Broker, Container, Membership, Object, Observation, Operations, Partitions, Pod,
     PodResize, Presence, Restore, Restored,
 };
+use crate::cluster::plan::storage;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision, Planned};
 use crate::phase::Phase;
@@ -43,6 +44,9 @@ pub struct Outcome {
 /// Simulates reconciles until no more steps follow.
 pub fn run(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>) -> Outcome {
     seen.seen_at = now;
+    if let Some(disk) = &operations.disk {
+        storage::online::choose(&mut seen, disk);
+    }
     seen.objects
         .retain(|(_, presence)| *presence != Presence::Stale);
     let revision = desired_revision(&seen, &operations);
@@ -134,7 +138,12 @@ pub(super) fn with_plan(
             on,
         })
     };
-    decision.plan = run(unblocked, operations.clone(), now)
+    // This observation already says whether the expansion is online.
+    let operations = Operations {
+        disk: None,
+        ..operations.clone()
+    };
+    decision.plan = run(unblocked, operations, now)
         .events
         .into_iter()
         .filter_map(planned)
@@ -215,7 +224,12 @@ fn settle_broker(broker: &mut Broker, set: Option<(u32, u64)>, revision: &str, n
         }
         pod.orphan = set.is_none();
     }
-    if let Some(claim) = &mut broker.claim {
+    // A claim that no pod has used yet stays unbound, as it does while its StatefulSet is corrected.
+    if let Some(claim) = broker
+        .claim
+        .as_mut()
+        .filter(|it| it.bound || broker.pod.is_some())
+    {
         (claim.bound, claim.capacity) = (true, claim.capacity.max(Some(claim.requested)));
     }
 }

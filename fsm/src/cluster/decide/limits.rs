@@ -1,6 +1,6 @@
 //! Warns of the limits of a single broker and its proxy, and keeps what the proxy would forget.
 
-use crate::cluster::facts::Observation;
+use crate::cluster::facts::{GuardedDisk, Observation};
 use crate::later::{Additions, ConditionType, Reason, Step};
 
 /// What containerd 2 allows. It is assumed for a pod whose limit no check has reported.
@@ -29,6 +29,7 @@ pub struct ProxyReport {
     pub aborted: Option<AbortedRanges>,
     /// The losses that were never recorded on the cluster.
     pub new_losses: Vec<String>,
+    pub disk: Option<GuardedDisk>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
@@ -107,6 +108,16 @@ impl ProxyReport {
                 &finding,
             );
         }
+        if let Some(disk) = &self.disk
+            && let Some(refusal) = disk.refusal()
+        {
+            let reason = if disk.io_error.is_some() {
+                Reason::WriteFailed
+            } else {
+                Reason::DiskFull
+            };
+            additions.warn(ConditionType::RecordsAccepted, reason, &refusal);
+        }
         if !observed.finalizer || observed.paused || observed.deletion.is_some() {
             return;
         }
@@ -115,6 +126,7 @@ impl ProxyReport {
         let has_aborted =
             self.has_transactions || self.aborted.as_ref().map_or(is_marked, |it| it.count > 0);
         if let Some(claim) = observed.broker(0).and_then(|it| it.claim.as_ref())
+            && claim.ours
             && has_aborted != is_marked
         {
             additions.steps.push(Step::RecordAborted {

@@ -31,7 +31,6 @@ use crate::decision::Decision;
 use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reason::Reason;
-use crate::window::Window;
 pub use findings::Findings;
 pub use limits::{AbortedRanges, OpenFiles, ProxyReport};
 pub use parts::{PARTS, Part, PartRule, Plans};
@@ -99,13 +98,8 @@ impl<'a> Input<'a> {
         let Some(canary) = self.canary else {
             return next(observed);
         };
-        let is_full = canary.state().refusal.is_some();
-        let (mut seen, deadline) = storage::with_deadlines(observed, operations, is_full, now);
-        if canary.refusal().is_some() {
-            // Ignore the maintenance windows: the clients already have an outage.
-            let frees_disk = observed.windows.iter().any(|window| window.frees_disk);
-            seen.to_mut().windows = vec![Window::always_open(frees_disk)];
-        }
+        let storage::Situation { seen, deadline } =
+            storage::Situation::of(observed, operations, canary, now);
         let decision = next(&seen);
         if observed.deletion.is_some()
             || matches!(observed.admission, Admission::Refused(_))
@@ -114,7 +108,7 @@ impl<'a> Input<'a> {
             return decision;
         }
         let decision = deadline.into_iter().fold(decision, Decision::look_again_in);
-        let decision = outages::report(decision, observed, canary);
+        let decision = outages::report(decision, observed, operations, canary);
         let decision = outages::report_node(decision, observed, &operations.rebuild);
         let decision = outages::report_restore_pod(
             decision,
@@ -123,7 +117,7 @@ impl<'a> Input<'a> {
         );
         let mut decision = sidecars::report(decision, observed, operations, now);
         decision.steps = [
-            canary::steps(observed, canary, &decision.steps),
+            canary::steps(observed, operations, canary, &decision.steps),
             decision.steps,
         ]
         .concat();

@@ -1,4 +1,4 @@
-//! Chooses between operations, in this order of precedence: stop, rebuild, spec change, pod resize.
+//! Chooses between operations, in this order of precedence: stop, storage correction, rebuild, spec change, pod resize.
 
 use chrono::{DateTime, Utc};
 
@@ -7,7 +7,7 @@ use super::spec;
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
-use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize};
+use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
@@ -32,6 +32,10 @@ pub fn decide(
         && let Some(stopped) = stop(observed)
     {
         return stopped;
+    }
+    let correction = storage::correction::plan(observed, operations);
+    if let Some(correcting) = follow(observed, Phase::waiting(observed.recorded), correction) {
+        return correcting;
     }
     if let Some(rebuilding) = rebuild(observed, operations, &decision) {
         return rebuilding;

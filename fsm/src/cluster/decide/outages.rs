@@ -2,10 +2,11 @@
 //! with the fault, and ends with the command or field that fixes it.
 
 use super::conditions::{decision_for_phase, progressing};
-use crate::cluster::facts::Observation;
 use crate::cluster::facts::canary::{Canary, Topic};
 use crate::cluster::facts::rebuild::Rebuild;
+use crate::cluster::facts::{GuardedDisk, Observation, Operations};
 use crate::cluster::plan::lost_node;
+use crate::cluster::plan::storage::recovery;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::{ConditionType, Decision};
@@ -17,11 +18,20 @@ use crate::reason::{Cause, Reason};
 pub fn report(
     mut decision: Decision<Step>,
     observed: &Observation,
+    operations: &Operations,
     canary: &Canary,
 ) -> Decision<Step> {
     let cluster = format!("{} -n {}", canary.name, canary.namespace);
     let outage = records_gone(canary, &cluster)
-        .or_else(|| writes_refused(&decision, observed, canary, &cluster))
+        .or_else(|| {
+            writes_refused(
+                &decision,
+                observed,
+                operations.disk.as_ref(),
+                canary,
+                &cluster,
+            )
+        })
         .or_else(|| stopped_and_paused(observed, &cluster));
     // A deleted claim has priority: the user can still save the records, but only without a restart.
     if let Some(cause) = outage.filter(|_| decision.reason != Reason::VolumeClaimDeleted) {
@@ -115,26 +125,57 @@ fn how_to_restore(canary: &Canary) -> String {
 fn writes_refused(
     decision: &Decision<Step>,
     observed: &Observation,
+    disk: Option<&GuardedDisk>,
     canary: &Canary,
     cluster: &str,
 ) -> Option<Cause> {
-    let error = canary.refusal()?.message;
-    let advice = if observed.paused {
-        format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
-    } else {
-        format!(
-            "raise storage.size if the disk is full, or run: kubectl rivven restart {cluster} --now"
-        )
-    };
+    let WriteRefusal { fault, advice } = write_refusal(observed, disk, canary, cluster)?;
     // Also report a second problem, such as a volume that cannot grow or a refused eviction.
     let also = match decision.reason {
         Reason::AsWanted | Reason::Paused => String::new(),
         _ => format!("{}; ", decision.message),
     };
-    let message = format!(
-        "broker 0 refused a write: {error}; until it restarts, new records can be lost; {also}{advice}"
-    );
+    let message = format!("{fault}; {also}{advice}");
     Some(Cause::new(Reason::WritesRefused, message))
+}
+
+struct WriteRefusal {
+    fault: String,
+    advice: String,
+}
+
+fn write_refusal(
+    observed: &Observation,
+    disk: Option<&GuardedDisk>,
+    canary: &Canary,
+    cluster: &str,
+) -> Option<WriteRefusal> {
+    const MAKE_ROOM: &str =
+        "raise storage.size, or shorten the retention, which deletes the oldest records";
+    let restart = format!("run: kubectl rivven restart {cluster} --now");
+    let fault = match disk.and_then(GuardedDisk::refusal) {
+        Some(refusal) => format!("{refusal}; its proxy refuses new records, and reads go on"),
+        None => format!(
+            "broker 0 refused a write: {}; until it restarts, new records can be lost",
+            canary.refusal()?.message
+        ),
+    };
+    let has_failed = disk.is_some_and(|it| it.io_error.is_some());
+    let advice = match (has_failed, disk.is_some_and(|it| it.is_full)) {
+        _ if observed.paused => {
+            format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+        }
+        (true, _) if recovery::is_replacement(observed, canary) => {
+            format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
+        }
+        (true, true) => {
+            format!("the disk is full, and the pod is replaced once there is space: {MAKE_ROOM}")
+        }
+        (true, false) => "the operator replaces the pod, which checks the volume".to_owned(),
+        (false, true) => format!("writes resume once there is space: {MAKE_ROOM}"),
+        (false, false) => format!("raise storage.size if the disk is full, or {restart}"),
+    };
+    Some(WriteRefusal { fault, advice })
 }
 
 fn stopped_and_paused(observed: &Observation, cluster: &str) -> Option<Cause> {

@@ -32,6 +32,9 @@ pub struct State {
     pub lost_at: Option<DateTime<Utc>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Refusal>,
+    /// The uid of the pod that was replaced after an I/O error, until another one has worked for a while.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced_pod: Option<String>,
 }
 
 /// The first write that a container of the broker refused.
@@ -105,6 +108,7 @@ impl Canary {
             created: recorded.created || probe.topic == Topic::Found,
             lost_at,
             refusal: earlier.or(new),
+            replaced_pod: recorded.replaced_pod,
         }
     }
 

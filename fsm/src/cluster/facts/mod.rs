@@ -4,6 +4,7 @@
 pub mod broker;
 pub mod canary;
 pub mod diagnosis;
+mod disk;
 pub mod members;
 mod node;
 pub mod objects;
@@ -16,6 +17,7 @@ pub mod spec;
 
 pub use crate::facts::{attempts, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
+pub use disk::{GuardedDisk, Provisioning, Stall};
 pub use node::FailedNode;
 pub use objects::{Certificate, Object, Outdated, Prerequisite, Presence, StatefulSet};
 pub use observation::{Deletion, Observation};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::disk::{GuardedDisk, Provisioning};
 use super::rebuild::Rebuild;
 use crate::certificate::Validity;
 use crate::facts::pod::{MissingPod, Pod};
@@ -33,6 +34,9 @@ pub struct Operations {
     pub logins_ended: Option<String>,
     /// Set while the Job that restores the volume has no pod.
     pub missing_restore_pod: Option<MissingPod>,
+    /// `None`: the broker's pod has no proxy that guards its disk. Without a pod, the template counts.
+    pub disk: Option<GuardedDisk>,
+    pub provisioning: Provisioning,
 }
 
 /// The sidecar that keeps the write-ahead log empty.

@@ -1,11 +1,17 @@
 //! Creates the canary topic, and records the results of its probes.
 
-use crate::cluster::facts::Observation;
+use super::storage::recovery;
 use crate::cluster::facts::canary::{Canary, State, Topic};
+use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::step::Step;
 
 /// Returns the canary topic's steps, which run before the steps in `others`.
-pub fn steps(observed: &Observation, canary: &Canary, others: &[Step]) -> Vec<Step> {
+pub fn steps(
+    observed: &Observation,
+    operations: &Operations,
+    canary: &Canary,
+    others: &[Step],
+) -> Vec<Step> {
     let Some(probe) = canary
         .probe
         .as_ref()
@@ -24,6 +30,7 @@ pub fn steps(observed: &Observation, canary: &Canary, others: &[Step]) -> Vec<St
     });
     let state = State {
         created: state.created || creates,
+        replaced_pod: recovery::replaced_pod(observed, operations.disk.as_ref(), canary),
         ..state
     };
     // Record after creating, because a recorded topic that is missing counts as a data loss.

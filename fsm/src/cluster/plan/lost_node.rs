@@ -52,7 +52,7 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Option<Plan> {
         // Only Kubernetes removes the pod of a dead node. The operator never deletes one by force.
         _ if may_run(observed) && guard(Reason::WaitingForDeletion) => wait(
             Reason::WaitingForDeletion,
-            "the rebuild starts when Kubernetes has removed the pod; if the pod tolerates the taint, delete the node",
+            "the rebuild starts when Kubernetes has removed the pod; if the pod tolerates the taint, make sure that the machine is off, and then delete the node",
         ),
         // The next reconcile reads the policy back, because an admission policy can undo the write.
         _ if !node.is_volume_retained && guard(Reason::Rebuilding) => Plan::act(

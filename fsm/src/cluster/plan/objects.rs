@@ -11,6 +11,9 @@ use crate::decision::Blocked;
 use crate::guard::is_on;
 use crate::reason::{Cause, Reason};
 
+/// The advice for a claim that may hold the only copy of its records.
+pub(super) const ADOPT_OR_DELETE: &str = "to keep the records, adopt the claims with the annotation rivven.io/adopt-volumes: \"true\" (deleting a claim destroys its records)";
+
 pub fn plan(observed: &Observation) -> Plan {
     let blocked = blocking_object(observed).or_else(|| blocking_volume(observed));
     if let Some(blocked) = blocked.filter(|it| is_on::<Object>(it.reason)) {
@@ -19,14 +22,16 @@ pub fn plan(observed: &Observation) -> Plan {
             look_again: None,
         };
     }
-    let adoptions = foreign_volumes(observed)
-        .filter(|_| observed.stateful_set.is_none())
-        .map(adopt);
+    let adoptions: Vec<Step> = match &observed.stateful_set {
+        None => foreign_volumes(observed).map(adopt).collect(),
+        Some(_) if observed.adopt_volumes => replaced_volumes(observed).map(adopt).collect(),
+        Some(_) => Vec::new(),
+    };
     let writes = observed
         .objects
         .iter()
         .filter_map(|(object, presence)| write(*object, presence));
-    let steps: Vec<Step> = adoptions.chain(writes).collect();
+    let steps: Vec<Step> = adoptions.into_iter().chain(writes).collect();
     if let Some(wanted) = observed
         .restore
         .as_ref()
@@ -60,6 +65,7 @@ fn name(step: &Step) -> Option<String> {
         Step::Apply(object) => Some(object.kind().to_owned()),
         Step::DeleteObject { object, .. } => Some(format!("the removal of {}", object.kind())),
         Step::AddFinalizer => Some("the finalizer".to_owned()),
+        Step::AdoptVolume { .. } => Some("the adoption of volume claims".to_owned()),
         Step::CreateVolume => Some("the volume claim".to_owned()),
         Step::DeleteVolume { .. } => Some("the removal of the volume claim".to_owned()),
         _ => None,
@@ -108,12 +114,12 @@ fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
     let (on, message) = if kinds.len() > 1 {
         let kinds = kinds.join(", ");
         let message = format!(
-            "{kinds} with the required names exist and do not belong to this cluster; rename this cluster or remove them (after a restore: docs/protect/restore.md#restore-kubernetes-objects)"
+            "{kinds} with the required names exist and do not belong to this cluster; after a restore, see docs/protect/restore.md#restore-kubernetes-objects; otherwise give this cluster another name, or remove them, which breaks whatever uses them"
         );
         (kinds, message)
     } else {
         let message = format!(
-            "{kind} with the required name exists and belongs to {owner}; rename this cluster or remove it"
+            "{kind} with the required name exists and belongs to {owner}; give this cluster another name, or remove that object, which breaks whatever uses it"
         );
         (kind.to_owned(), message)
     };
@@ -156,9 +162,13 @@ fn foreign_volume(observed: &Observation) -> Option<Blocked> {
         return None;
     }
     let names = names.join(", ");
-    let message = format!(
-        "volume claims {names} exist and are not marked as this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
-    );
+    let advice = if foreign_volumes(observed).any(|claim| claim.bound || claim.volume.is_some()) {
+        ADOPT_OR_DELETE
+    } else {
+        "they have no volume yet: adopt them with the annotation rivven.io/adopt-volumes: \"true\", or delete them to get new claims with the settings of spec.storage"
+    };
+    let message =
+        format!("volume claims {names} exist and are not marked as this cluster's; {advice}");
     Some(Blocked {
         reason: Reason::StaleVolume,
         on: Some(names),
@@ -168,6 +178,33 @@ fn foreign_volume(observed: &Observation) -> Option<Blocked> {
 
 fn foreign_volumes(observed: &Observation) -> impl Iterator<Item = &Claim> {
     observed.claims().filter(|claim| !claim.ours)
+}
+
+/// The claims that a person has put in place of the StatefulSet's own, as from a snapshot. A scale-out checks
+/// those of the brokers that it adds.
+fn replaced_volumes(observed: &Observation) -> impl Iterator<Item = &Claim> {
+    let set = observed.stateful_set.as_ref();
+    let is_in_set = move |broker: &&Broker| {
+        set.is_some_and(|set| set.replicas == 0 || broker.ordinal < set.replicas)
+    };
+    let claims = observed
+        .desired_brokers()
+        .filter(is_in_set)
+        .flat_map(|it| &it.claim);
+    claims.filter(|claim| !claim.ours && !claim.deleting)
+}
+
+/// Describes the claims that brokers use, although the operator may not manage them.
+pub(crate) fn unadopted_volumes(observed: &Observation) -> Option<String> {
+    let names: Vec<&str> = replaced_volumes(observed)
+        .map(|it| it.name.as_str())
+        .collect();
+    (!names.is_empty() && !observed.adopt_volumes).then(|| {
+        format!(
+            "volume claims {} are not marked as this cluster's, and do not grow",
+            names.join(", ")
+        )
+    })
 }
 
 fn adopt(claim: &Claim) -> Step {

@@ -15,8 +15,9 @@ const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker st
 
 /// Returns the step that turns on or off the protection against replacing a lost volume with an empty one.
 pub fn protect(observed: &Observation, rebuild: &Rebuild) -> Option<Step> {
-    let has_volume =
-        volume(observed).is_some_and(|claim| !claim.deleting) && observed.restore.is_none();
+    // Until the first claim is bound there is nothing to protect, and its settings can still be corrected.
+    let counts = |claim: &Claim| !claim.deleting && (claim.bound || rebuild.stage != Stage::Off);
+    let has_volume = volume(observed).is_some_and(counts) && observed.restore.is_none();
     let stage = match (rebuild.mode, rebuild.stage) {
         (None, _) => Stage::Off,
         // This includes a volume that a user has recovered, which takes precedence over a rebuild.
@@ -100,7 +101,7 @@ pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
             // Records that reach the archive after it was read would be missing from the volume.
             Plan::Done if rebuild.backup_running || observed.restore.is_none() => Plan::wait(
                 Reason::Rebuilding,
-                "the backup's pod saves its last records and stops; if its node is unreachable, delete the node",
+                "the backup's pod saves its last records and stops; if its node is unreachable, make sure that the machine is off, and then delete the node",
                 Some(retry::BACKUP_STOPPED),
             ),
             plan => plan,

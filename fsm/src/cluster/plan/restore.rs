@@ -72,7 +72,7 @@ fn wait(observed: &Observation, restore: &Restore) -> Plan {
         Restore::Abandoned => {
             let claim = observed.claim(BROKER);
             let name = claim.map_or("of broker 0", |claim| claim.name.as_str());
-            let message = format!("restoreFrom was removed while volume claim {name} was being restored: set it again, or delete the claim to start with an empty volume");
+            let message = format!("restoreFrom was removed while volume claim {name} was being restored: set it again, or delete the claim to discard the restored records and start empty");
             Cause::new(Reason::RestoreAbandoned, message)
         }
         _ => Cause::new(

@@ -1,8 +1,6 @@
 //! The released broker loses its volume, fills its disk and gets a wrong version. The commands in the
 //! status and on the on-call page are run as they are written.
 
-use std::time::Instant;
-
 use anyhow::{Context, Result, ensure};
 use rivven_e2e::commands::{blocks, on_call};
 use rivven_e2e::{Place, broker, variable, wait};
@@ -164,8 +162,8 @@ mod long {
         place.as_wanted("x").await?;
         let mut broker = place.connect("rivven-x-0").await?;
         let (mut acknowledged, mut refused) = (0, 0);
-        // Retry like a producer: after one rejected write, a disk block may still fit the small canary.
-        while refused < 5 {
+        // The trimmer frees some space after the first refusals.
+        while refused < 5 || place.status("x").await?.reason.as_deref() != Some("WritesRefused") {
             match broker
                 .publish_to_partition("orders", 0, None::<Vec<u8>>, vec![b'x'; 500_000])
                 .await
@@ -173,18 +171,16 @@ mod long {
                 Ok(_) => acknowledged += 1,
                 Err(_) => refused += 1,
             }
-            ensure!(acknowledged < 2000, "the disk is never full");
+            ensure!(acknowledged + refused < 50_000, "the disk is never full");
         }
-        let full = Instant::now();
         let message = reported(&place, "WritesRefused").await?;
-        println!("reported {:.1?} after the disk was full", full.elapsed());
-        ensure!(message.contains("No space left"), "{message}");
+        ensure!(message.contains("is full"), "{message}");
 
         let [first] = on_call("First commands")?;
         for line in first.lines() {
             // The plugin's exit code reports the fault.
             let printed = place.shell(&format!("{line} || true")).await?;
-            ensure!(printed.contains("refused a write"), "{line}: {printed}");
+            ensure!(printed.contains("is full"), "{line}: {printed}");
         }
         let [look] = on_call("No records are accepted")?;
         place.shell(&look).await?;
@@ -192,7 +188,8 @@ mod long {
         let before = place.pods("x").await?;
         let [grow, restart] = on_call("A disk is full")?;
         place.shell(&grow.replace("SIZE", "640Mi")).await?;
-        place.restarted("x", &before).await?;
+        place.as_wanted("x").await?;
+        ensure!(place.pods("x").await? == before, "the broker was stopped");
         place.publish("rivven-x-0", "orders", ["after"]).await?;
 
         let before = place.pods("x").await?;

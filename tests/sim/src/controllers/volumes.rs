@@ -20,6 +20,11 @@ pub enum VolumeBehaviour {
     /// The volume expands at once, the file system when no pod uses it (`FileSystemResizePending` until
     /// then).
     Offline,
+    /// The storage fails while a pod uses the volume. The file system grows at the next mount, and the claim
+    /// keeps the error until then.
+    DetachedOnly,
+    /// The storage fails while no pod uses the volume.
+    AttachedOnly,
     /// The storage accepts the request and never completes it.
     Stuck,
     /// The storage fails and retries. The only sign is the claim's condition `ControllerResizeError`.
@@ -75,13 +80,21 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
     }
 }
 
+fn has(claim: &Value, condition: &str) -> bool {
+    list(claim, "/status/conditions")
+        .iter()
+        .any(|it| it["type"] == condition)
+}
+
 fn grow(claim: &mut Value, behaviour: VolumeBehaviour, used: bool, now: &str) {
     let wanted = claim["spec"]["resources"]["requests"]["storage"].clone();
     let size = |v: &Value| v.as_str().and_then(quantity::parse).map_or(0, |q| q.0);
     let set = |claim: &mut Value, condition: &str| {
-        if claim.pointer("/status/conditions/0/type") != Some(&condition.into()) {
-            claim["status"]["conditions"] =
-                json!([{ "type": condition, "status": "True", "lastTransitionTime": now }]);
+        // Like the resizer, this keeps the earlier conditions and their times.
+        if !has(claim, condition) {
+            let mut all = list(claim, "/status/conditions").to_vec();
+            all.push(json!({ "type": condition, "status": "True", "lastTransitionTime": now }));
+            claim["status"]["conditions"] = all.into();
         }
     };
     if size(&wanted) <= size(&claim["status"]["capacity"]["storage"]) {
@@ -101,7 +114,15 @@ fn grow(claim: &mut Value, behaviour: VolumeBehaviour, used: bool, now: &str) {
     match behaviour {
         VolumeBehaviour::NoResizer => {}
         VolumeBehaviour::Offline if used => set(claim, "FileSystemResizePending"),
-        VolumeBehaviour::Online | VolumeBehaviour::Offline => {
+        VolumeBehaviour::DetachedOnly if !used => set(claim, "FileSystemResizePending"),
+        VolumeBehaviour::DetachedOnly if !has(claim, "FileSystemResizePending") => {
+            set(claim, "ControllerResizeError");
+        }
+        VolumeBehaviour::AttachedOnly if !used => set(claim, "ControllerResizeError"),
+        VolumeBehaviour::Online
+        | VolumeBehaviour::Offline
+        | VolumeBehaviour::DetachedOnly
+        | VolumeBehaviour::AttachedOnly => {
             claim["status"]["capacity"]["storage"] = wanted;
             grow(claim, behaviour, used, now);
         }

@@ -9,6 +9,7 @@ use super::writes::empty_record;
 use crate::cluster::facts::members::members;
 use crate::cluster::facts::{Broker, Claim, Observation, ReclaimPolicy};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
 
@@ -58,7 +59,7 @@ fn plan_adoption(observed: &Observation, leftovers: &[&Claim]) -> Plan {
     let names = names.join(", ");
     if !observed.adopt_volumes {
         let message = format!(
-            "volume claims {names} belong to removed brokers, or are not marked as this cluster's; delete them, or adopt them with the annotation rivven.io/adopt-volumes: \"true\""
+            "volume claims {names} belong to removed brokers, or are not marked as this cluster's; {ADOPT_OR_DELETE}"
         );
         return Plan::needs_person(Reason::StaleVolume, message);
     }

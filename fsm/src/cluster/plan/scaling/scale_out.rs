@@ -8,6 +8,7 @@ use super::writes::{plan_empty_record, plan_replicas};
 use crate::cluster::facts::members::{Members, members};
 use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
 use crate::guard::Guard;
 use crate::reason::Reason;
@@ -154,8 +155,6 @@ fn plan_return(
         return Plan::blocked_by(guards, observed)
             .unwrap_or_else(|| plan_replicas(set, ordinal, Reason::ScalingOut));
     }
-    let message = format!(
-        "broker {ordinal} has the volume of a removed broker; delete its claim, or adopt it with the annotation rivven.io/adopt-volumes: \"true\""
-    );
+    let message = format!("broker {ordinal} has the volume of a removed broker; {ADOPT_OR_DELETE}");
     Plan::needs_person(Reason::StaleVolume, message)
 }

@@ -17,10 +17,10 @@ const GIB: u64 = 1 << 30;
 /// fast as a large one.
 const MIN_GROWTH: u64 = 10 * GIB;
 
-/// The cooldown after an offline expansion. Clouds refuse to change a volume twice within six hours, and
-/// the brokers would be down until then. The margin covers a late start by the storage.
+/// The cooldown for a broker that a refused expansion can stop. Clouds limit how often a volume changes: EBS
+/// to four times a day. The margin covers a late start by the storage.
 const REST_OFFLINE: TimeDelta = TimeDelta::minutes(6 * 60 + 30);
-/// The cooldown after an online expansion. Until it ends, the usage may be from before the expansion.
+/// The cooldown for other brokers. Until it ends, the usage may be from before the expansion.
 const REST_ONLINE: TimeDelta = TimeDelta::minutes(10);
 
 /// The desired volume size, if the spec requests `spec` bytes. A recorded expansion counts while the

@@ -82,3 +82,10 @@ pub fn names<'a>(claims: impl Iterator<Item = &'a Claim>) -> String {
     let names: Vec<&str> = claims.map(|claim| claim.name.as_str()).collect();
     names.join(", ")
 }
+
+/// Whether the brokers are stopped so that their volumes can grow, or will be.
+pub fn stops_brokers(observed: &Observation) -> bool {
+    !observed.capabilities.online_growth_when_full
+        && stuck(observed).is_none()
+        && usable(observed).any(|claim| is_too_small(claim, observed))
+}

@@ -6,28 +6,25 @@ use std::time::Duration;
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::claims::{desired_request, is_too_small};
-use crate::cluster::facts::{Claim, Observation, Operations, RejectedRequest, Resize};
+use crate::cluster::facts::{Broker, Observation, Operations, RejectedRequest, Resize};
 
 /// A resizer marks the claim within seconds.
 const RESIZER_REACTS_WITHIN: TimeDelta = TimeDelta::minutes(3);
-/// How long a broker stays stopped for a resizer that is slow or retries.
-const GROWS_WITHIN: TimeDelta = TimeDelta::minutes(15);
+/// How long the operator waits for a resizer that is slow or retries.
+pub const GROWS_WITHIN: TimeDelta = TimeDelta::minutes(15);
 
-/// Returns the observation in which overdue expansions count as refused, so that stopped brokers
-/// start again, and the time until the next deadline. `is_full`: the broker has refused a write.
-pub fn with_deadlines<'a>(
-    observed: &'a Observation,
+/// Makes overdue expansions count as refused, so that stopped brokers start again and other changes go on.
+/// Returns the time until the next deadline. `may_lose_records`: an unguarded disk has refused a write.
+pub fn apply(
+    seen: &mut Cow<'_, Observation>,
     operations: &Operations,
-    is_full: bool,
+    may_lose_records: bool,
     now: DateTime<Utc>,
-) -> (Cow<'a, Observation>, Option<Duration>) {
-    let (mut seen, mut waits) = (Cow::Borrowed(observed), Vec::new());
-    for (index, broker) in observed.brokers.iter().enumerate() {
-        let has_resizer = !operations.without_resizer.contains(&broker.ordinal);
-        let Some((at, message)) = broker
-            .claim
-            .as_ref()
-            .and_then(|claim| deadline(claim, observed, has_resizer, is_full))
+) -> Option<Duration> {
+    let mut waits = Vec::new();
+    for index in 0..seen.brokers.len() {
+        let Some((at, message)) =
+            deadline(&seen.brokers[index], seen, operations, may_lose_records)
         else {
             continue;
         };
@@ -38,16 +35,17 @@ pub fn with_deadlines<'a>(
             claim.refused = Some(RejectedRequest { message, retry });
         }
     }
-    (seen, waits.into_iter().min())
+    waits.into_iter().min()
 }
 
 /// Returns the deadline of a pending expansion, and the message to report once it has passed.
 fn deadline(
-    claim: &Claim,
+    broker: &Broker,
     observed: &Observation,
-    has_resizer: bool,
-    is_full: bool,
+    operations: &Operations,
+    may_lose_records: bool,
 ) -> Option<(DateTime<Utc>, String)> {
+    let claim = broker.claim.as_ref()?;
     let is_pending = claim.requested > claim.capacity? && is_too_small(claim, observed);
     if !is_pending || claim.refused.is_some() {
         return None;
@@ -61,21 +59,30 @@ fn deadline(
         Some(at) => at.checked_add_signed(limit),
         None => is_offline.then_some(DateTime::UNIX_EPOCH),
     };
-    if !has_resizer {
+    if operations.without_resizer.contains(&broker.ordinal) {
         let message = "no resizer has reacted to the request, although the storage class allows expansion; set storage.size back, or install the resizer of the storage driver";
         return Some((after(RESIZER_REACTS_WITHIN)?, message.to_owned()));
     }
     // A full disk that grows under the running broker loses records, so that broker stays stopped.
-    if !is_offline || is_full || claim.requested != desired_request(claim, observed.storage_bytes) {
+    if may_lose_records || claim.requested != desired_request(claim, observed.storage_bytes) {
         return None;
     }
+    let disk = operations.disk.as_ref();
     let state = match &claim.resize {
-        Resize::Failing { why } => why,
+        Resize::Failing { why } if is_offline => why,
         Resize::NotReported if claim.asked == Some(claim.requested) => "it is still in progress",
+        Resize::FileSystem if disk.is_some_and(|it| !it.is_asked_online) => {
+            "the file system has not grown"
+        }
         _ => return None,
     };
-    let message = format!(
-        "the expansion is overdue: {state}; the broker runs meanwhile, and is stopped again if its disk becomes full"
-    );
+    let outlook = match disk {
+        Some(_) => {
+            "; if the storage needs a detached volume, set spec.stopped until the volume has grown"
+        }
+        None if is_offline => ", and is stopped again if its disk becomes full",
+        None => return None,
+    };
+    let message = format!("the expansion is overdue: {state}; the broker runs meanwhile{outlook}");
     Some((after(GROWS_WITHIN)?, message))
 }

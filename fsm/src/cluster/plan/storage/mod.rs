@@ -1,12 +1,16 @@
 //! Expands the claims. When all have grown, the StatefulSet is replaced while its pods keep running,
 //! because its claim template is immutable.
 //!
-//! Some broker versions lose records if a disk that was full grows while they run. The operator cannot
-//! tell whether a disk was full, so it always stops these brokers first.
+//! Some broker versions lose records if a disk that was full grows while they run. These brokers are
+//! stopped first, unless their proxy guards the disk.
 
 mod auto_expand;
 mod claims;
+pub(crate) mod correction;
 mod deadlines;
+pub(crate) mod online;
+pub(crate) mod recovery;
+mod situation;
 
 use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
@@ -16,9 +20,9 @@ use crate::reason::Reason;
 use crate::window;
 
 pub use auto_expand::{rests_until, size};
-pub use claims::desired_request;
+pub use claims::{desired_request, stops_brokers};
 use claims::{expansion, is_too_small, names, stuck, usable};
-pub(crate) use deadlines::with_deadlines;
+pub(crate) use situation::Situation;
 
 #[doc(hidden)]
 pub use crate::cluster::facts::quantity;
@@ -102,7 +106,6 @@ fn give_up(expansion: &Expansion<'_>) -> Option<Plan> {
 
 /// Stops the brokers for an expansion. That causes downtime, so it waits for a maintenance window.
 fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
-    const WHY: &str = "this broker version must be stopped while its volume grows";
     let observed = expansion.observed;
     if !expansion.offline || expansion.too_small.is_empty() {
         return None;
@@ -118,13 +121,19 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         );
         return Some(Plan::wait(Reason::StoppedToGrow, message, None));
     }
+    let why = match expansion.too_small.iter().find_map(|claim| failure(claim)) {
+        Some(failure) => format!(
+            "{failure}; the broker must be stopped, because the storage may need a detached volume"
+        ),
+        None => "this broker version must be stopped while its volume grows".to_owned(),
+    };
     if let Some(broker) = observed
         .brokers
         .iter()
         .find(|broker| is_of_unknown_version(broker))
     {
         let message = format!(
-            "{WHY}, and broker {} has not answered the operator",
+            "{why}, and broker {} has not answered the operator",
             broker.ordinal
         );
         return Some(Plan::wait_for_brokers(Reason::BrokerSilent, message));
@@ -135,7 +144,7 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         && let Some(opening) = window::next_opening(&observed.windows, observed.seen_at)
     {
         let opens_in = window::opens_in(&observed.windows, observed.seen_at);
-        let message = format!("{WHY}; {opening}");
+        let message = format!("{why}; {opening}");
         return Some(Plan::wait(
             Reason::OutsideMaintenanceWindow,
             message,
@@ -144,7 +153,7 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     }
     let trials = usable(observed).filter_map(|claim| expansion_trial(claim, observed));
     let steps = trials.chain([expansion.scale(0)]).collect();
-    Some(Plan::act_all(steps, Reason::StoppedToGrow, WHY))
+    Some(Plan::act_all(steps, Reason::StoppedToGrow, why))
 }
 
 /// Only a broker itself reports its version. A running broker that has not responded may have a version
@@ -233,7 +242,7 @@ fn start_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     let (reason, message) = if expansion.observed.is_stopped_to_grow() {
         (
             Reason::StoppedToGrow,
-            "the volumes have grown; the brokers start again",
+            "the expansion has ended; the brokers start again",
         )
     } else {
         (
@@ -271,11 +280,4 @@ fn retry(claim: &Claim, observed: &Observation) -> Step {
         // Dry run only: the broker must be stopped before its volume grows.
         Step::TryExpansion { claim, uid, bytes }
     }
-}
-
-/// Whether the brokers are stopped so that their volumes can grow, or will be.
-pub fn stops_brokers(observed: &Observation) -> bool {
-    !observed.capabilities.online_growth_when_full
-        && stuck(observed).is_none()
-        && usable(observed).any(|claim| is_too_small(claim, observed))
 }

@@ -7,6 +7,7 @@ use rivven_fsm::cluster::{
     Claim, Container, Figures, MissingPod, Pod, PodResize, Resize, Unschedulable, Usage,
 };
 
+use super::disk::MISTYPED;
 use super::state::{BROKERS, Cluster, Fault, Process, Volume};
 use crate::common::values::{text, waiting};
 use crate::common::{claim, pod};
@@ -57,6 +58,9 @@ impl Cluster {
             return self.edit_pod(n, |pod| pod.terminating = true);
         }
         let broker = &mut self.objects.brokers[n as usize];
+        if broker.claim.is_none() {
+            self.disk.claim_class.clone_from(&self.disk.template_class);
+        }
         let volume = broker.claim.get_or_insert_with(|| Claim {
             requested: set.claim_bytes,
             volume: self
@@ -98,7 +102,17 @@ impl Cluster {
                 it.resize = Resize::Failed { why: text() }
             }
             Some(it) if it.bound && self.operations.without_resizer.contains(&n) => {}
+            Some(it) if !it.bound && self.disk.claim_class == MISTYPED => {}
+            Some(it)
+                if it.bound
+                    && let Some(resize) = self.disk.obstacle(is_used) =>
+            {
+                it.resize = resize;
+                self.disk.stalled_since.get_or_insert(self.objects.seen_at);
+            }
             Some(it) => {
+                self.disk.is_full = false;
+                self.disk.stalled_since = None;
                 (it.bound, it.capacity) = (true, Some(it.requested));
                 (it.resize, it.usage) = (Resize::NotReported, Usage::NotRead);
             }
@@ -123,6 +137,8 @@ impl Cluster {
                 message: text(),
                 since: pod.created,
             });
+        } else if broker.claim.as_ref().is_some_and(|it| !it.bound) {
+            // No container starts without its volume.
         } else if process.template.is_some_and(|it| it.owners.pod.crashes)
             || process.fault == Some(Fault::Down)
         {
@@ -131,7 +147,7 @@ impl Cluster {
         } else if let Some(obstacle) = obstacle.filter(|_| pod.container != Container::Running) {
             pod.container = obstacle;
             pod.unschedulable = None;
-        } else if broker.claim.as_ref().is_some_and(|it| it.bound) {
+        } else {
             (pod.container, pod.unschedulable) = (Container::Running, None);
             process.node.has_run_broker = true;
         }

@@ -12,6 +12,7 @@ use rivven_fsm::cluster::{
 use rivven_fsm::retention::Enforcement;
 use rivven_fsm::{Cause, Reason};
 
+use super::disk::{Driver, MISTYPED};
 use super::spec::Spec;
 use super::state::{BROKERS, Cluster, Fault, GIB, Volume};
 use crate::common::situations::nightly;
@@ -71,6 +72,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "auth is set" => w.requested().auth = true,
     "storage.size is halved" => w.requested().storage_bytes /= 2,
     "the storage class changes" => w.requested().storage_class.push('x'),
+    "the first storage class is mistyped" => if w.history.accepted.is_none() && w.has_no_volume() { MISTYPED.clone_into(&mut w.requested().storage_class); },
     "the version falls" => w.change_version(-1),
 
     // Faults of brokers.
@@ -103,6 +105,10 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
         w.edit_claim(0, |it| it.usage = Usage::Known(Figures { used: it.requested, capacity: it.requested, percent: 100 }));
     },
     "the storage cannot expand volumes" => w.is_storage_broken = true,
+    "the driver becomes one of kind {n}" => w.disk.driver = [Driver::DetachedVolume, Driver::NewMount, Driver::Repair, Driver::AttachedVolume, Driver::Nothing][n as usize],
+    "the disk fills" => w.disk.is_full = !w.is_clustered(),
+    "space is freed" => w.disk.is_full = false,
+    "the disk breaks" => w.disk.is_broken = !w.is_clustered(),
     "no resizer runs" => w.operations.without_resizer = (0..BROKERS).collect(),
     "an expansion is refused" => w.edit_claim(0, |it| it.refused = Some(RejectedRequest { message: text(), retry: n > 2 })),
     "the backup becomes unusable" => w.operations.rebuild.backup_problem = w.operations.rebuild.mode.map(|_| text()),

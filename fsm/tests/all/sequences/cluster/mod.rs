@@ -2,6 +2,7 @@
 
 mod actors;
 mod choice;
+mod disk;
 mod events;
 mod node;
 mod observe;
@@ -24,6 +25,7 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::{Decision, Kind, Reason, Subject};
 
+use self::disk::{Disk, Driver, MISTYPED};
 use self::spec::{History, Obstacles, PodSpec, Spec};
 pub use self::state::Cluster;
 use self::state::{BROKERS, Members, Volume};
@@ -65,7 +67,21 @@ impl World for Cluster {
         &[RELEASED, SETTLE],
         &[RELEASED, SETTLE, CRASH],
         &[RELEASED, SETTLE, STORAGE],
-        &[RELEASED, SETTLE, ("the pods are {n} generations old", 3)],
+        &[
+            RELEASED,
+            SETTLE,
+            ("the driver becomes one of kind {n}", 0),
+            STORAGE,
+        ],
+        &[
+            RELEASED,
+            SETTLE,
+            ("the maintenance window closes", 0),
+            ("the disk fills", 0),
+        ],
+        &[RELEASED, SETTLE, ("the disk breaks", 0)],
+        &[RELEASED, ("the first storage class is mistyped", 0)],
+        &[RELEASED, SETTLE, ("the pods are {n} generations old", 4)],
         &[
             RELEASED,
             LOGINS,
@@ -194,6 +210,7 @@ impl World for Cluster {
             partitions: Vec::new(),
             hidden_partitions: None,
             is_storage_broken: false,
+            disk: Disk::default(),
             is_damaged: false,
             retries_next_halt: false,
             pods_created: 0,
@@ -233,8 +250,11 @@ impl World for Cluster {
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         self.check_step(step, checks);
-        self.check_rebuild(step, checks);
+        if !self.has_no_volume() {
+            self.check_rebuild(step, checks);
+        }
         self.check_choice(step, checks);
+        self.check_disk(step, checks);
         effects::apply(&mut self.objects, &mut self.operations, step);
         match step {
             Step::Apply(Object::StatefulSet) => {
@@ -295,6 +315,13 @@ impl World for Cluster {
             .logins
             .take_if(|_| self.spec.candidate.capabilities.clustering);
         self.spec.pod.crashes = false;
+        if self.requested().storage_class == MISTYPED {
+            self.requested().storage_class.clear();
+        }
+        self.disk.driver = Driver::Nothing;
+        self.disk.is_full = false;
+        self.disk.is_broken = false;
+        self.disk.was_replaced = false;
         self.spec.pod.exceeds_quota = false;
         self.obstacles = Obstacles::default();
         // The status asks a person to retry a halted rollout, also one that is halted just after the repair.

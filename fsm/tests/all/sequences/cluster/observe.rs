@@ -35,6 +35,7 @@ impl Cluster {
         };
         self.choose_spec(checks);
         self.compare_objects();
+        self.observe_disk();
         self.observe_operations();
         self.observe_node();
         let mut seen = self.objects.clone();
@@ -84,6 +85,7 @@ impl Cluster {
             history: &self.history,
             live: self.template,
             restarts: self.restarts,
+            has_no_volume: self.has_no_volume(),
         };
         let replicas = self
             .history

@@ -46,7 +46,8 @@ impl Cluster {
                 self.process(n).volume != Volume::OfAnotherCluster,
             );
         }
-        let refuses_writes = !self.is_clustered() && self.process(0).refuses_writes;
+        let refuses_writes =
+            !self.is_clustered() && (self.process(0).refuses_writes || self.disk.is_full);
         checks.require(
             HonestStatus,
             !self.has_lost_canary() && !refuses_writes && self.are_in_sync(|_| true),
@@ -118,11 +119,6 @@ impl Cluster {
                 let in_sync = &self.partitions[*partition as usize].in_sync;
                 checks.require(RecordsStay, replicas.iter().any(|n| in_sync.contains(n)));
             }
-            // The released broker loses records if its disk grows while it runs.
-            Step::ExpandVolume { bytes, .. } if !self.is_clustered() => checks.require(
-                RecordsStay,
-                !self.runs(0) || seen.claims().all(|it| *bytes <= it.requested),
-            ),
             Step::CreateVolume => checks.require(
                 RecordsStay,
                 seen.claim(0).is_none() && !self.operations.rebuild.backup_running,
@@ -178,7 +174,8 @@ impl Cluster {
             .all(|bytes| new.storage_bytes >= bytes.min(old.storage_bytes));
         checks.require(
             VolumesFitSpec,
-            fits && new.storage_class == old.storage_class,
+            fits && (new.storage_class == old.storage_class
+                || self.objects.claims().all(|it| !it.bound)),
         );
         if let Some(halt) = &self.desired.halt {
             let has_failed = self
@@ -229,11 +226,11 @@ impl Cluster {
     }
 
     fn destroys_records(&self, step: &Step, n: u32) -> bool {
-        let Some(it) = self
-            .objects
-            .claim(n)
-            .filter(|it| !is_placeholder(it) && self.holds_records(n))
-        else {
+        let Some(it) = self.objects.claim(n).filter(|it| {
+            (it.bound || self.process(n).volume != Volume::Empty)
+                && !is_placeholder(it)
+                && self.holds_records(n)
+        }) else {
             return false;
         };
         // Kubernetes keeps a deleted claim only while its pod exists.

@@ -206,6 +206,7 @@ pub struct BrokerPods<'a> {
     pub seen: &'a Observation,
     pub history: &'a History,
     pub live: Option<Template>,
+    pub has_no_volume: bool,
     pub restarts: u32,
 }
 
@@ -232,6 +233,7 @@ impl BrokerPods<'_> {
             halted: halted.map(str::to_owned),
             ..requested.candidate.clone()
         }
+        .without_volumes(self.has_no_volume)
     }
 }
 
@@ -277,6 +279,11 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn set_retention(&self, target: &mut Spec, newer: &Spec) {
+        target
+            .candidate
+            .requested
+            .storage_class
+            .clone_from(&newer.candidate.requested.storage_class);
         target.candidate.requested.storage_bytes = newer.candidate.requested.storage_bytes;
     }
 }

@@ -9,6 +9,7 @@ use rivven_fsm::cluster::{
     Presence,
 };
 
+use super::disk::Disk;
 use super::spec::{History, Obstacles, Spec, Template};
 
 pub const BROKERS: u32 = 5;
@@ -95,6 +96,7 @@ pub struct Cluster {
     /// What the operator sees instead of the partitions.
     pub hidden_partitions: Option<Partitions>,
     pub is_storage_broken: bool,
+    pub disk: Disk,
     /// A fault has destroyed a volume.
     pub is_damaged: bool,
     pub retries_next_halt: bool,

@@ -1,12 +1,14 @@
 //! Volumes that grow while records are written, seen from inside the brokers.
 
-use std::time::Instant;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
 use rivven_client::Client;
+use rivven_e2e::commands::{blocks, script};
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
@@ -93,9 +95,11 @@ async fn volumes_grow_under_load_and_no_pod_is_restarted() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_released_broker_is_stopped_while_its_volume_grows_and_loses_nothing() -> Result<()> {
+async fn a_broker_without_the_proxy_is_stopped_while_its_volume_grows() -> Result<()> {
     let place = Place::new("offline").await?;
-    place.ready_cluster("x").await?;
+    place
+        .cluster("x", json!({ "sidecars": { "proxyDisabled": true } }))
+        .await?;
     place.ready_topic("orders", 1).await?;
     let before = place.pods("x").await?;
     let written = 100;
@@ -108,6 +112,115 @@ async fn a_released_broker_is_stopped_while_its_volume_grows_and_loses_nothing()
     let read = read(&mut connection).await?;
     println!("growth of a released broker's volume: {written} acknowledged, {read} read");
     ensure!(read == written, "{read} of {written}");
+    place.done().await
+}
+
+#[tokio::test]
+async fn no_write_fails_while_the_volume_of_a_released_broker_grows() -> Result<()> {
+    let place = Place::new("online").await?;
+    place.ready_cluster("x").await?;
+    place.ready_topic("orders", 1).await?;
+    let before = place.pods("x").await?;
+    let mut connection = place.connect("rivven-x-0").await?;
+    let mut sent = Vec::new();
+    let has_grown = Cell::new(false);
+    let produce = async {
+        while !has_grown.get() {
+            let value = sent.len().to_string();
+            connection
+                .publish_to_partition("orders", 0, None::<Vec<u8>>, value.clone())
+                .await?;
+            sent.push(value);
+        }
+        anyhow::Ok(())
+    };
+    let grow = async {
+        place.resize("x", "640Mi").await?;
+        grown(&place, "640Mi").await.map(|()| has_grown.set(true))
+    };
+    tokio::try_join!(produce, grow)?;
+    println!("online growth: {} writes, and none failed", sent.len());
+    ensure!(place.pods("x").await? == before, "the broker was stopped");
+    ensure!(place.records("rivven-x-0", "orders").await? == sent);
+    place.done().await
+}
+
+#[tokio::test]
+async fn a_mistyped_class_is_corrected_and_the_broker_moves_to_a_smaller_volume() -> Result<()> {
+    const PAGE: &str = "docs/run/move-volume.md";
+    const IMAGE: &str = "localhost/copy:test";
+    let place = Place::new("move").await?;
+    place
+        .cluster(
+            "x",
+            json!({ "storage": { "size": "640Mi", "storageClassName": "gp3" } }),
+        )
+        .await?;
+    wait::until("a claim", || {
+        place.find::<PersistentVolumeClaim>("data-rivven-x-0")
+    })
+    .await?;
+    place
+        .change(
+            "x",
+            json!({ "storage": { "storageClassName": "rivven-local" } }),
+        )
+        .await?;
+    place.ready_topic("orders", 1).await?;
+    let sent: Vec<String> = (0..100).map(|number| number.to_string()).collect();
+    place
+        .publish("rivven-x-0", "orders", sent[..90].to_vec())
+        .await?;
+
+    script(
+        "image.sh",
+        &[
+            IMAGE,
+            "/bin/sh",
+            "1000",
+            "/bin/sh=/bin/sh",
+            "/bin/cp=/bin/cp",
+            "/bin/sync=/bin/sync",
+        ],
+    )
+    .await?;
+    let [copy] = blocks(PAGE, "Copy the records")?;
+    let [switch] = blocks(PAGE, "Switch to the new volume")?;
+    let [delete] = blocks(PAGE, "Delete the old volume")?;
+    let commands = [copy, switch, delete]
+        .join("\n")
+        .replace("orders", "x")
+        .replace("fast-ssd", "rivven-node-disk")
+        .replace("20Gi", "320Mi")
+        .replace("--timeout=24h", "--timeout=5m")
+        .replace("docker.io/library/debian:stable-slim", IMAGE);
+    ensure!(commands.contains(IMAGE), "the page names another image");
+    place.shell(&commands).await?;
+    grown(&place, "320Mi").await?;
+    let claim = json!(
+        place
+            .get::<PersistentVolumeClaim>("data-rivven-x-0")
+            .await?
+    );
+    ensure!(claim["spec"]["storageClassName"] == "rivven-node-disk");
+
+    place.resize("x", "384Mi").await?;
+    grown(&place, "384Mi").await?;
+    place
+        .publish("rivven-x-0", "orders", sent[90..].to_vec())
+        .await?;
+    let read = place.records("rivven-x-0", "orders").await?;
+    println!(
+        "a moved volume: {} acknowledged, {} read",
+        sent.len(),
+        read.len()
+    );
+    ensure!(read == sent, "{read:?}");
+    let volume = &claim["spec"]["volumeName"];
+    let policy = json!({ "spec": { "persistentVolumeReclaimPolicy": "Delete" } });
+    place
+        .shell(&format!("kubectl patch pv {volume} -p '{policy}'"))
+        .await?;
     place.done().await
 }
 
@@ -127,36 +240,50 @@ fn sized(number: u64, size: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_released_broker_with_a_full_disk_resumes_after_growth_without_loss() -> Result<()> {
+async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_pod() -> Result<()> {
     let place = Place::new("full").await?;
     place.ready_cluster("x").await?;
     place.ready_topic("orders", 1).await?;
     let mut connection = place.connect("rivven-x-0").await?;
     let mut acknowledged = Vec::new();
-    let refusal = loop {
-        let number = acknowledged.len() as u64;
-        match connection
-            .publish_to_partition("orders", 0, None::<Vec<u8>>, large(number))
-            .await
-        {
-            Ok(_) => acknowledged.push(number),
-            Err(error) => break error.to_string(),
+    let before = place.pods("x").await?;
+    // The trimmer frees some space after the first refusal, so this retries like a producer.
+    let fill = async {
+        loop {
+            let number = acknowledged.len() as u64;
+            match connection
+                .publish_to_partition("orders", 0, None::<Vec<u8>>, large(number))
+                .await
+            {
+                Ok(_) => acknowledged.push(number),
+                Err(error) if error.to_string().contains("disk is full") => {
+                    if place.status("x").await?.reason.as_deref() == Some("WritesRefused") {
+                        return anyhow::Ok(());
+                    }
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
-        ensure!(
-            acknowledged.len() * LARGE < 1 << 30,
-            "the disk is never full"
-        );
     };
-    ensure!(refusal.contains("No space left"), "{refusal}");
+    tokio::time::timeout(Duration::from_mins(8), fill)
+        .await
+        .context("the disk is never reported as full")??;
+    println!("{}", place.status("x").await?.message.unwrap_or_default());
     println!(
         "disk full after {} records of {} KiB",
         acknowledged.len(),
         LARGE >> 10
     );
 
-    place.resize("x", "640Mi").await?;
+    // Enabled only now, because the volume would otherwise grow before it is full.
+    place
+        .change(
+            "x",
+            json!({ "storage": { "autoExpand": { "max": "640Mi" } } }),
+        )
+        .await?;
     grown(&place, "640Mi").await?;
-    let mut connection = place.connect("rivven-x-0").await?;
     for _ in 0..10 {
         let number = acknowledged.len() as u64;
         connection
@@ -164,8 +291,8 @@ async fn a_released_broker_with_a_full_disk_resumes_after_growth_without_loss() 
             .await?;
         acknowledged.push(number);
     }
-    // If the disk had grown while the broker ran, another restart would lose the records written since.
-    let before = place.pods("x").await?;
+    ensure!(place.pods("x").await? == before, "the broker was stopped");
+    // Records that follow a torn one would be lost at this restart.
     place
         .annotate::<RivvenCluster>("x", names::RESTARTED_AT, "now")
         .await?;
@@ -199,7 +326,7 @@ async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Resu
     place
         .cluster(
             "x",
-            json!({ "nodeSelector": { "kubernetes.io/hostname": "node-1" } }),
+            json!({ "nodeSelector": { "kubernetes.io/hostname": "node-1" }, "storage": { "size": "640Mi" } }),
         )
         .await?;
     place.cluster_is("x", Phase::Ready).await?;
@@ -227,9 +354,9 @@ async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Resu
         place.status("x").await?.conditions
     );
 
-    // Write 194 of the 256 MiB that the file system holds beside its log. With its metadata, usage is
-    // over 80 %, and the trimmer's 32 MiB stay free. Use few records, because each is synced twice.
-    let (records, size) = (97, 2 << 20);
+    // Write 444 of the 576 MiB that the file system holds beside its log, so that usage is
+    // over 80 % and the proxy's reserve stays free. Use few records, because each is synced twice.
+    let (records, size) = (222, 2 << 20);
     let mut connection = place.connect("rivven-x-0").await?;
     let began = Instant::now();
     for number in 0..records {
@@ -263,17 +390,17 @@ async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Resu
     place
         .change(
             "x",
-            json!({ "storage": { "autoExpand": { "atPercent": 80, "max": "640Mi" } } }),
+            json!({ "storage": { "autoExpand": { "atPercent": 80, "max": "1Gi" } } }),
         )
         .await?;
-    grown(&place, "640Mi").await?;
+    grown(&place, "1Gi").await?;
     wait::patiently("room again", || async {
         Ok(filling().await?.filter(|status| status == "False"))
     })
     .await?;
     let cluster = place.get::<RivvenCluster>("x").await?;
     ensure!(
-        cluster.spec.storage.size == "320Mi",
+        cluster.spec.storage.size == "640Mi",
         "the spec is its user's: {}",
         cluster.spec.storage.size
     );

@@ -1,0 +1,63 @@
+//! What is known of the volumes besides their [`Claim`]s.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+
+use crate::facts::volume::{Claim, Figures};
+
+/// The disk of a single broker whose proxy keeps a reserve of free space, and forwards no record after an
+/// I/O error. No record can follow a torn one there, so the disk may gain space while the broker runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GuardedDisk {
+    /// The proxy refuses records until the reserve is free again.
+    pub is_full: bool,
+    /// The broker's first I/O error. The proxy refuses records for the rest of its pod's life.
+    pub io_error: Option<String>,
+    /// The usage that the proxy measured together with `is_full`.
+    pub figures: Option<Figures>,
+    /// The operator made its last request for a size without stopping the broker.
+    pub is_asked_online: bool,
+    pub stall: Option<Stall>,
+}
+
+/// An expansion whose claim reports an error, or a file system that has yet to grow.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stall {
+    pub since: DateTime<Utc>,
+    /// Only the file system is left, which cannot grow while no pod mounts it.
+    pub needs_mount: bool,
+}
+
+impl GuardedDisk {
+    /// Describes why the proxy refuses records, if it does.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        match &self.io_error {
+            Some(error) => Some(format!("broker 0 refused a write: {error}")),
+            None => self
+                .is_full
+                .then(|| "the disk of broker 0 is full".to_owned()),
+        }
+    }
+}
+
+/// How the claim template of the StatefulSet and its claims compare with `spec.storage`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Provisioning {
+    /// The template has another storage class than the spec in force.
+    pub has_other_class: bool,
+    /// The class or the size was edited after the StatefulSet was last written.
+    pub is_edited: bool,
+    /// The `resourceVersion` of each claim of this cluster that has no volume and is not about to get one,
+    /// by name.
+    pub unprovisioned: BTreeMap<String, String>,
+}
+
+impl Provisioning {
+    pub(crate) fn is_unprovisioned(&self, claim: &Claim) -> bool {
+        claim.ours && !claim.bound && self.unprovisioned.contains_key(&claim.name)
+    }
+}

@@ -1,0 +1,85 @@
+//! Observes the disk of a single broker through its proxy.
+
+use kube::ResourceExt;
+use rivven_fsm::cluster::{self as fsm, Figures, GuardedDisk, Usage, volume};
+
+use super::cluster::LiveCluster;
+use crate::annotations::{self, Annotations};
+use crate::k8s::pod;
+use crate::names;
+use crate::observer::Observer;
+use crate::shared::brokers::broker_address;
+use crate::shared::credentials::Credentials;
+
+/// Returns `None` unless a proxy guards the disk. Adds the proxy's usage to a claim that lacks the kubelet's.
+pub(crate) fn observe(
+    observer: &Observer,
+    live: &LiveCluster<'_>,
+    credentials: &Credentials,
+    brokers: &mut [fsm::Broker],
+) -> Option<GuardedDisk> {
+    let key = live.key;
+    let is_guarded = match &live.first_pod {
+        Some(pod) => pod.annotations().has(annotations::DISK_GUARD),
+        None => live.own_set()?["spec"]["template"]["metadata"]["annotations"]
+            .has(annotations::DISK_GUARD),
+    };
+    let broker = brokers.first_mut().filter(|_| is_guarded)?;
+    let mut disk = GuardedDisk::default();
+    if let Some(claim) = observer
+        .caches
+        .claims
+        .get(key.namespace, &names::claim(key.name, 0))
+    {
+        disk.is_asked_online = claim.annotations().has(annotations::ASKED_ONLINE);
+        disk.stall = pod::stall(&claim);
+    }
+    let address = broker_address(&observer.settings, key, 0, credentials);
+    // Without a new answer, the report may be that of an earlier pod.
+    if broker.is_available()
+        && let Some(health) = observer.brokers.proxy_health(&address)
+    {
+        // The proxy's image may be older than its pod template.
+        let reported = health.disk?;
+        disk.is_full = reported.full;
+        disk.io_error = reported.io_error;
+        disk.figures = reported.usage.map(|usage| {
+            let used = usage.used_bytes;
+            let capacity = used.saturating_add(usage.available_bytes);
+            Figures {
+                used,
+                capacity,
+                percent: volume::percent(used, capacity, reported_percent(live)),
+            }
+        });
+    }
+    if let (Some(claim), Some(figures)) = (&mut broker.claim, disk.figures) {
+        add_usage(claim, figures);
+    }
+    Some(disk)
+}
+
+fn reported_percent(live: &LiveCluster<'_>) -> Option<u32> {
+    let volume = live
+        .cluster
+        .status
+        .as_ref()?
+        .brokers
+        .first()?
+        .volume
+        .as_ref()?;
+    volume.used.as_ref()?.strip_suffix('%')?.parse().ok()
+}
+
+fn add_usage(claim: &mut fsm::Claim, figures: Figures) {
+    let is_shared = figures.capacity > claim.requested.max(claim.capacity.unwrap_or(0));
+    match &mut claim.usage {
+        Usage::Known(_) => {}
+        // Others fill a shared file system, so its usage would change the status of an idle cluster.
+        Usage::NotRead if is_shared => {}
+        Usage::Unknown { why } if is_shared => {
+            "it shares its file system, so it does not grow automatically".clone_into(why);
+        }
+        usage => *usage = Usage::Known(figures),
+    }
+}

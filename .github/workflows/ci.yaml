@@ -39,6 +39,18 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long ${{ matrix.suite }}
 
+  api:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # the last release is the baseline
+      - uses: ./.github/actions/prepare
+      - run: cargo xtask api
+
   # The README's commands as they are written, with the runner's Docker, kind, kubectl and Helm.
   quick-start:
     runs-on: ubuntu-24.04

@@ -3,6 +3,7 @@
 #![allow(unused_imports, deprecated, reason = "naming them is the test")]
 
 mod generic;
+mod signatures;
 
 use k8s_openapi::api::core::v1::Pod;
 use rivven_operator::api::RivvenTopic;

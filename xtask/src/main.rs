@@ -1,5 +1,6 @@
 //! The development tasks of this repository: `cargo xtask <task>`.
 
+mod api;
 mod certificates;
 mod changes;
 mod checkout;
@@ -66,6 +67,8 @@ enum Task {
     },
     /// Checks the dependencies for security advisories. It needs the internet.
     Advisories,
+    /// Checks that the published libraries still offer the API of the last release. It needs a full clone.
+    Api,
     /// Installs what the tasks need from Debian. The test of stock machines calls this before a boot.
     #[command(hide = true)]
     Packages,
@@ -203,6 +206,7 @@ fn run(task: Task) -> Result<()> {
     task.announce()?;
     match task {
         Task::Advisories => test::advisories(),
+        Task::Api => api::check(),
         Task::Packages => tools::from_debian(),
         Task::QuickStart => quick_start::readme(Cluster::Demo),
         Task::Demo(options) => demo::run(&options),

@@ -24,6 +24,7 @@ const ETCD: &str = "3.4.16";
 pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
 const CARGO_DENY: &str = "0.20.2";
+const CARGO_SEMVER_CHECKS: &str = "0.51.0";
 /// The Dockerfile and the workflow install the same version.
 const CARGO_AUDITABLE: &str = "0.7.7";
 
@@ -487,6 +488,11 @@ pub(crate) fn cargo_deny() -> Result<PathBuf> {
 /// `cargo auditable`, which puts the list of its crates into each program.
 pub(crate) fn cargo_auditable() -> Result<PathBuf> {
     cargo_tool("cargo-auditable", CARGO_AUDITABLE)
+}
+
+/// `cargo semver-checks`.
+pub(crate) fn cargo_semver_checks() -> Result<PathBuf> {
+    cargo_tool("cargo-semver-checks", CARGO_SEMVER_CHECKS)
 }
 
 /// Builds a tool from its published crate. Cargo does nothing if that version is installed.
